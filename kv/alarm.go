@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
@@ -26,18 +27,21 @@ func alarmsKey() []byte { return mvcc.MetaKey("alarms") }
 
 // loadAlarms reads the alarms of a database that is being opened.
 func (a *applier) loadAlarms(d *database) error {
-	stored, ok, err := readUnversioned(d.db, alarmsKey())
+	alarms, err := readAlarms(d.db)
+	a.cached.alarms.Store(&alarms)
+	return err
+}
+
+func readAlarms(r pebble.Reader) ([]*pb.AlarmMember, error) {
+	stored, _, err := readUnversioned(r, alarmsKey())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var list pb.AlarmResponse
-	if ok {
-		if err := proto.Unmarshal(stored, &list); err != nil {
-			return fmt.Errorf("damaged store: can't decode the alarms: %w", err)
-		}
+	if err := proto.Unmarshal(stored, &list); err != nil {
+		return nil, fmt.Errorf("damaged store: can't decode the alarms: %w", err)
 	}
-	a.cached.alarms.Store(&list.Alarms)
-	return nil
+	return list.Alarms, nil
 }
 
 // runAlarm raises, clears or lists alarms. As in etcd, raising an alarm that is

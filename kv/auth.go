@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
@@ -51,11 +52,15 @@ func (s *Store) Auth() *Auth {
 	return s.live.state.Load().auth
 }
 
+func readAuth(r pebble.Reader) (*Auth, error) {
+	return auth.Load(func(lower, upper []byte, visit func(key, value []byte) error) error {
+		return scanUnversioned(r, lower, upper, visit)
+	})
+}
+
 // loadAuth reads the users and roles of a database that is being opened.
 func (a *applier) loadAuth(d *database) error {
-	loaded, err := auth.Load(func(lower, upper []byte, visit func(key, value []byte) error) error {
-		return scanUnversioned(d.db, lower, upper, visit)
-	})
+	loaded, err := readAuth(d.db)
 	if err != nil {
 		return err
 	}
@@ -102,16 +107,11 @@ func (a *applier) checkPermission(c *command) error {
 
 // runAuth executes a command of [EncodeAuth].
 func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error) {
-	old := a.cached.auth
-	next, changed, resp, err := old.Apply(req, index, a.header())
+	next, changed, resp, err := a.cached.auth.Apply(req, index, a.header())
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range changed {
-		a.unversioned.set(string(r.Key), r.Value)
-	}
-	a.unversioned.onRollback(func() { a.cached.auth = old })
-	a.cached.auth = next
+	a.setAuth(next, changed)
 	switch r := req.(type) {
 	case *pb.AuthDisableRequest:
 		a.cached.tokens.ForgetAll()
@@ -123,4 +123,14 @@ func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error
 		a.cached.tokens.Forget(r.GetName())
 	}
 	return resp, nil
+}
+
+// setAuth makes next the current users and roles, and writes the changed records.
+func (a *applier) setAuth(next *Auth, changed []auth.Record) {
+	for _, r := range changed {
+		a.unversioned.set(string(r.Key), r.Value)
+	}
+	old := a.cached.auth
+	a.unversioned.onRollback(func() { a.cached.auth = old })
+	a.cached.auth = next
 }

@@ -24,6 +24,9 @@ type Backup struct {
 // read from the snapshot itself. The snapshot may contain partial batches of an
 // unfinished Apply call, which are removed when it is opened. The caller must close
 // the Backup.
+//
+// The backup has the format of release 0.1.0, which etcd's tools can't read. See
+// [Store.Export] for etcd's format.
 func (s *Store) Backup() (*Backup, error) {
 	h, err := s.acquire()
 	if err != nil {

@@ -44,7 +44,7 @@
 //     crash loses only complete Apply calls at the end, and Open returns the index
 //     from which the log must be applied again.
 //   - If a command changes more than a few MiB, it is written in several batches. Their
-//     versions are invisible until the last one is written; see partialbatch.go. After
+//     versions are invisible until the last one is written; see batch.go. After
 //     a crash, Open removes the batches of an unfinished call. So the size of a command
 //     is not limited, but its memory use is.
 //   - A read sees one revision. Versions are immutable, so a reader takes no lock, and
@@ -84,7 +84,8 @@
 //   - command.go, applier.go: how commands are encoded and applied
 //   - txn.go, range.go, stream.go, deleterange.go, lease.go, alarm.go, auth.go: the requests
 //   - batch.go, state.go: what one Apply call writes to Pebble
-//   - snapshot.go, backup.go, restore.go: copies of the whole store, for members and for users
+//   - snapshot.go: copies of the whole store for other members
+//   - export.go, import.go, restore.go: snapshot files in etcd's format; backup.go: in muster's first format
 //   - hash.go: visits everything that is stored, for checksums
 //   - kv/internal/mvcc, watch and auth: storage of versions, watches, users and roles
 package kv

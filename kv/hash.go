@@ -69,13 +69,19 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 
 // hash calls f with a consistent view of the database. Only one call runs at a
 // time, because each reads the whole store.
-func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *state) error) (err error) {
+func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *state) error) error {
 	select {
 	case s.hashing <- struct{}{}:
 		defer func() { <-s.hashing }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	return s.readSnapshot(f)
+}
+
+// readSnapshot calls f with a view of the database that later writes and purges don't
+// change.
+func (s *Store) readSnapshot(f func(*pebble.Snapshot, *state) error) (err error) {
 	h, err := s.acquire()
 	if err != nil {
 		return err
@@ -97,7 +103,7 @@ func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *state) error
 
 // eachVersion visits the versions that can be read at revision rev or before. Of the
 // versions up to the compacted revision, these are only the newest of each key, and only
-// if it is not a tombstone. They are the versions that a purge keeps.
+// if it is not a tombstone.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(mvcc.Change)) error {
 	var r mvcc.Reader // used to decode versions
 	lower, upper := mvcc.Span{}.Bounds()

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -127,16 +129,20 @@ func decodeLease(key, stored []byte) (Lease, error) {
 	return Lease{ID: id, TTL: int64(ttl), Remaining: int64(remaining)}, nil
 }
 
+// eachLease visits the stored leases.
+func eachLease(r pebble.Reader, visit func(Lease)) error {
+	lower, upper := mvcc.LeaseBounds()
+	return scanUnversioned(r, lower, upper, func(key, stored []byte) error {
+		l, err := decodeLease(key, stored)
+		visit(l)
+		return err
+	})
+}
+
 // loadLeases reads the leases of a database that is being opened.
 func (a *applier) loadLeases(d *database) error {
 	byID := map[int64]Lease{}
-	lower, upper := mvcc.LeaseBounds()
-	err := scanUnversioned(d.db, lower, upper, func(key, stored []byte) error {
-		l, err := decodeLease(key, stored)
-		byID[l.ID] = l
-		return err
-	})
-	if err != nil {
+	if err := eachLease(d.db, func(l Lease) { byID[l.ID] = l }); err != nil {
 		return err
 	}
 	stored, ok, err := readUnversioned(d.db, leaseTermKey())

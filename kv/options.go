@@ -23,6 +23,11 @@ type Options struct {
 	Logger        *slog.Logger // nil: don't log
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 
+	// TempDir is the directory for temporary copies of the store, such as those of
+	// Export. The default is the store's own directory, where Open deletes copies that
+	// a crash has left. With another FS, the default is [os.TempDir].
+	TempDir string
+
 	// OnCommit is called with the time that it took to write a batch to the storage
 	// engine. This is a few microseconds, unless the engine delays writes because
 	// the disk is too slow for its flushes. OnCommit is called by the goroutine

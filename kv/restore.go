@@ -23,6 +23,8 @@ type FoundingOptions struct {
 	// cluster then end with the error "compacted", and the clients read everything
 	// again.
 	MarkCompacted bool
+	// KeepAlarms keeps the raised alarms, as etcd does. By default they are cleared.
+	KeepAlarms bool
 }
 
 // ImageInfo describes the content of a snapshot.
@@ -36,9 +38,8 @@ type ImageInfo struct {
 }
 
 // PrepareFounding prepares an extracted backup in dir as the initial state of a new
-// cluster. No other process may use dir. Alarms are cleared, because the members
-// that raised them do not belong to the new cluster. The leader's term in the lease
-// records is cleared too, because the new cluster counts terms from the beginning.
+// cluster. No other process may use dir. The leader's term in the lease records is
+// cleared, because the new cluster counts terms from the beginning.
 // PrepareFounding returns the log index at which the new cluster starts. All
 // changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
@@ -92,7 +93,9 @@ func (s *Store) prepareFounding(d *database, opt FoundingOptions) (uint64, error
 	if err := a.attach(d); err != nil {
 		return 0, err
 	}
-	a.deleteUnversioned(alarmsKey())
+	if !opt.KeepAlarms {
+		a.deleteUnversioned(alarmsKey())
+	}
 	a.deleteUnversioned(leaseTermKey())
 	if err := a.commit(&st); err != nil {
 		return 0, err

@@ -40,9 +40,10 @@ type Store struct {
 	mu   sync.RWMutex
 	live *database // the current database; nil while the store is not open
 
-	backups atomic.Int64   // number of backups so far
-	hashing chan struct{}  // has a value while a hash is computed
-	retired sync.WaitGroup // databases that Restore has replaced and that still have readers
+	backups   atomic.Int64   // number of backups so far
+	hashing   chan struct{}  // has a value while a hash is computed
+	exporting chan struct{}  // has a value while Export runs
+	retired   sync.WaitGroup // databases that Restore has replaced and that still have readers
 
 	room       *diskio.Room  // makes writers wait while the disk is full
 	retryAt    atomic.Int64  // time before which failed background work is not retried, in Unix nanoseconds
@@ -58,7 +59,7 @@ type Store struct {
 func New(opt Options) *Store {
 	s := &Store{
 		opt: opt.withDefaults(), purge: defaultPurgeLimits(),
-		failed: make(chan struct{}), hashing: make(chan struct{}, 1),
+		failed: make(chan struct{}), hashing: make(chan struct{}, 1), exporting: make(chan struct{}, 1),
 		room: diskio.NewRoom(), retryDelay: defaultRetryDelay, closing: make(chan struct{}),
 	}
 	s.hub = watch.NewHub(s.acquireForWatch)

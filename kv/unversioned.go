@@ -104,7 +104,7 @@ func (a *applier) getUnversioned(key []byte) (value []byte, ok bool, err error) 
 }
 
 // readUnversioned returns a record as of the last commit.
-func readUnversioned(db *pebble.DB, key []byte) (value []byte, ok bool, err error) {
+func readUnversioned(db pebble.Reader, key []byte) (value []byte, ok bool, err error) {
 	v, closer, err := db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, false, nil
@@ -156,7 +156,7 @@ func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit f
 
 // scanUnversioned visits the records of [lower, upper) as of the last commit, in
 // order, until visit fails.
-func scanUnversioned(db *pebble.DB, lower, upper []byte, visit func(key, value []byte) error) error {
+func scanUnversioned(db pebble.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
 	return mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		v, err := it.ValueAndErr()
 		if err != nil {

@@ -67,6 +67,9 @@ type Config struct {
 
 	// CacheBytes is the size of the store's cache in memory. Default: that of package kv.
 	CacheBytes int64
+	// SnapshotTempDir is the directory in which snapshots for clients are prepared.
+	// Default: inside the data directory.
+	SnapshotTempDir string
 	// CorruptCheck compares the data of the members.
 	CorruptCheck CorruptCheck
 	// Fatal is called when the store has failed. It must end the process and not

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/backup"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -22,23 +22,46 @@ type RestoreOptions struct {
 	// BumpRevision and MarkCompacted are those of kv.FoundingOptions.
 	BumpRevision  int64
 	MarkCompacted bool
+
+	// SkipHashCheck accepts a file in etcd's format whose checksum is missing or wrong.
+	// The file member/snap/db in etcd's data directory has no checksum.
+	SkipHashCheck bool
+	// Progress, if set, is called from time to time with a percentage.
+	Progress func(percent int)
 }
 
 // Restore creates the data directory of a new cluster with the content of a snapshot.
-// The snapshot is a file that Maintenance.Snapshot of the etcd API has sent. See
-// [muster.Restore].
+// The snapshot is a file that Maintenance.Snapshot of muster or of etcd 3.4 to 3.7 has
+// sent. See [muster.Restore].
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
-	var out muster.Restoration
-	err := readBackup(file, func(r io.Reader) (err error) {
-		out, err = muster.Restore(dir, muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}, func(image string) (uint64, error) {
-			if _, err := backup.Extract(r, vfs.Default, image); err != nil {
-				return 0, fmt.Errorf("%s: %w", file, err)
-			}
-			return kv.PrepareFounding(vfs.Default, image, kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted})
-		})
-		return err
+	if _, err := os.Stat(file); err != nil {
+		return muster.Restoration{}, err
+	}
+	return muster.Restore(dir, muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}, func(image string) (uint64, error) {
+		if err := extractSnapshot(context.Background(), file, image, opt); err != nil {
+			return 0, err
+		}
+		return kv.PrepareFounding(vfs.Default, image, kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted, KeepAlarms: true})
 	})
-	return out, err
+}
+
+// extractSnapshot converts a snapshot file to the files of a store in dir.
+func extractSnapshot(ctx context.Context, file, dir string, opt RestoreOptions) error {
+	if opt.Progress == nil {
+		opt.Progress = func(int) {}
+	}
+	return readSnapshot(file, func(r *bufio.Reader) error {
+		if backup.Detect(r) {
+			_, err := backup.Extract(r, vfs.Default, dir)
+			return err
+		}
+		if !opt.SkipHashCheck {
+			if err := etcdsnap.Verify(file); err != nil {
+				return err
+			}
+		}
+		return kv.Import(ctx, file, dir, opt.Progress)
+	})
 }
 
 // SnapshotStatus describes the content of a snapshot.
@@ -59,13 +82,7 @@ func InspectSnapshot(ctx context.Context, file string) (s SnapshotStatus, err er
 		return s, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	err = readBackup(file, func(r io.Reader) error {
-		if _, err := backup.Extract(r, vfs.Default, dir); err != nil {
-			return fmt.Errorf("%s: %w", file, err)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := extractSnapshot(ctx, file, dir, RestoreOptions{}); err != nil {
 		return s, err
 	}
 	info, err := kv.InspectImage(ctx, vfs.Default, dir)
@@ -84,19 +101,24 @@ func InspectSnapshot(ctx context.Context, file string) (s SnapshotStatus, err er
 
 // VerifySnapshot reads a whole snapshot and verifies its checksums.
 func VerifySnapshot(file string) error {
-	return readBackup(file, func(r io.Reader) error {
-		if _, err := backup.Verify(r); err != nil {
-			return fmt.Errorf("%s: %w", file, err)
+	return readSnapshot(file, func(r *bufio.Reader) error {
+		if backup.Detect(r) {
+			_, err := backup.Verify(r)
+			return err
 		}
-		return nil
+		return etcdsnap.Verify(file)
 	})
 }
 
-func readBackup(file string, read func(io.Reader) error) (err error) {
+// readSnapshot calls read with the open file, and adds the file's name to its error.
+func readSnapshot(file string, read func(*bufio.Reader) error) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	return read(bufio.NewReaderSize(f, 1<<20))
+	defer f.Close()
+	if err := read(bufio.NewReaderSize(f, 1<<20)); err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	return nil
 }

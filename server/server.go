@@ -135,7 +135,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	advertised := cfg.advertised(clients[0])
 
 	m := metrics.New(cfg.Metrics == "extensive")
-	store := kv.New(kv.Options{CacheBytes: cfg.CacheBytes, Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied})
+	store := kv.New(kv.Options{
+		CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
+		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied,
+	})
 	cb := &callbacks{store: store, metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -53,6 +54,18 @@ func (o *output) print(v any, text func(io.Writer)) error {
 	}
 	text(o)
 	return nil
+}
+
+// newProgress returns a function that prints a line to standard error, at most once a
+// second. It prints nothing in the first second.
+func (a *app) newProgress() func(format string, args ...any) {
+	printed := time.Now()
+	return func(format string, args ...any) {
+		if time.Since(printed) >= time.Second {
+			printed = time.Now()
+			fmt.Fprintf(a.err, format+"\n", args...)
+		}
+	}
 }
 
 // session holds what a command needs to send requests to a member.

@@ -17,15 +17,18 @@ func (a *app) restoreCommand() *cobra.Command {
 	var opt server.RestoreOptions
 	cmd := &cobra.Command{
 		Use:   "restore FILE --data-dir DIR",
-		Short: "Create a new cluster from a snapshot",
+		Short: "Create a new cluster from a snapshot of muster or etcd",
 		Long: `Create a data directory for the first member of a new cluster, with the contents of
 a snapshot. Run the command for one member only, and start it with
 ` + "`muster serve --data-dir DIR`" + `. Start all other members with empty data directories,
 and with --join-only and --seeds with the first member's peer address: they join and
 receive the data.
 
+FILE is a snapshot of muster or of etcd 3.4 to 3.7. With --skip-hash-check, it may also be
+the file member/snap/db in the data directory of a stopped etcd.
+
 The new cluster has a new ID, so members of the old cluster can't connect to it.
-Keys, their history, leases, users and roles are restored; alarms are cleared.
+Keys, their history, leases, users, roles and alarms are restored.
 
 Clients that keep a copy of the data by watching, as Kubernetes does, may have seen
 newer revisions than the snapshot has. Use --bump-revision with a number that is
@@ -41,11 +44,13 @@ DIR must be missing or empty. If the command is interrupted, delete DIR and repe
 	flags.StringVar(&opt.Cluster, "cluster", "muster", "name of the new cluster")
 	flags.Int64Var(&opt.BumpRevision, "bump-revision", 0, "number to add to the revision of the store")
 	flags.BoolVar(&opt.MarkCompacted, "mark-compacted", false, "mark all history as compacted, which ends the watches of old clients")
+	flags.BoolVar(&opt.SkipHashCheck, "skip-hash-check", false, "don't verify the checksum; needed for a file from etcd's data directory, which has none")
 	out := a.newOutput(flags)
+	flags.Int64Var(&opt.BumpRevision, "revision-bump", 0, "")
 	flags.StringVar(&initialCluster, "initial-cluster", "", "")
 	flags.String("initial-cluster-token", "", "")
 	flags.String("initial-advertise-peer-urls", "", "")
-	for _, name := range []string{"initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"} {
+	for _, name := range []string{"revision-bump", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"} {
 		_ = flags.MarkHidden(name) // accepted so that command lines for etcdutl work
 	}
 	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
@@ -59,6 +64,8 @@ DIR must be missing or empty. If the command is interrupted, delete DIR and repe
 		if opt.Name, dir, err = serveflags.Defaults(opt.Name, dir); err != nil {
 			return exit.Usagef("%w", err)
 		}
+		progress := a.newProgress()
+		opt.Progress = func(percent int) { progress("restoring: %d %%", percent) }
 		r, err := server.Restore(args[0], dir, opt)
 		if err != nil {
 			return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -10,11 +9,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
 )
@@ -24,7 +23,8 @@ func (a *app) snapshotCommand() *cobra.Command {
 		Use:   "snapshot",
 		Short: "Save a backup of the cluster to a file, or check such a file",
 		Long: `A snapshot is a file with the whole contents of the store at one revision: a backup
-of the cluster. ` + "`muster restore`" + ` creates a new cluster from it.`,
+of the cluster. It has etcd's format, so both ` + "`muster restore` and `etcdutl snapshot restore`" + `
+create a new cluster from it.`,
 	}
 	cmd.AddCommand(a.snapshotSaveCommand(), a.snapshotStatusCommand())
 	return cmd
@@ -37,7 +37,10 @@ func (a *app) snapshotSaveCommand() *cobra.Command {
 		Short: "Save a snapshot of a running member to a new file",
 		Long: `Save a snapshot of a running member to FILE, which must not exist. The snapshot has
 all writes that this member has applied, so use a member that is up to date. The data
-is written to FILE.part first, and renamed when it is complete and verified.`,
+is written to FILE.part first, and renamed when it is complete and verified.
+
+The member prepares the file on its own disk, where it needs up to three times the size
+of all keys and values.`,
 		Args: wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
 		start := time.Now()
@@ -63,21 +66,15 @@ func (a *app) saveSnapshot(ctx, dialCtx context.Context, s *session, file string
 	}
 	defer conn.Close()
 	part := file + ".part"
-	out, err := os.OpenFile(part, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
-	if err != nil {
-		return 0, err
-	}
 	defer func() {
 		if err != nil {
 			_ = os.Remove(part)
 		}
 	}()
-	n, err = a.receiveSnapshot(ctx, pb.NewMaintenanceClient(conn), out)
-	if err == nil {
-		err = out.Sync()
-	}
-	if err = errors.Join(err, out.Close()); err != nil {
-		return n, err
+	progress := a.newProgress()
+	n, err = etcdsnap.Download(ctx, conn, part, func(step string, percent int) { progress("%s the snapshot: %d %%", step, percent) })
+	if err != nil {
+		return n, client.ReadError(err)
 	}
 	if err := server.VerifySnapshot(part); err != nil {
 		return n, err
@@ -86,34 +83,6 @@ func (a *app) saveSnapshot(ctx, dialCtx context.Context, s *session, file string
 		return n, err
 	}
 	return n, fsys.SyncDir(fsys.OS, filepath.Dir(file))
-}
-
-// receiveSnapshot writes a member's snapshot to out, and prints the progress once a
-// second.
-func (a *app) receiveSnapshot(ctx context.Context, from pb.MaintenanceClient, out io.Writer) (n int64, err error) {
-	stream, err := from.Snapshot(ctx, &pb.SnapshotRequest{})
-	if err != nil {
-		return 0, client.ReadError(err)
-	}
-	printed := time.Now()
-	for {
-		m, err := stream.Recv()
-		if err == io.EOF {
-			return n, nil
-		}
-		if err != nil {
-			return n, client.ReadError(err)
-		}
-		if _, err := out.Write(m.GetBlob()); err != nil {
-			return n, err
-		}
-		n += int64(len(m.GetBlob()))
-		if time.Since(printed) >= time.Second {
-			printed = time.Now()
-			total := n + int64(m.GetRemainingBytes())
-			fmt.Fprintf(a.err, "%s of %s (%d %%)\n", event.Bytes(n), event.Bytes(total), 100*n/max(total, 1))
-		}
-	}
 }
 
 func (a *app) snapshotStatusCommand() *cobra.Command {

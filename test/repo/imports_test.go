@@ -36,6 +36,7 @@ var allowed = []struct {
 	{1, "internal/network/wire", "cluster"},
 	{1, "internal/storage/datadir", "cluster internal/storage/diskio internal/storage/fsys"},
 	{1, "internal/storage/raftlog", "internal/storage/diskio internal/storage/fsys"},
+	{1, "internal/storage/etcdsnap", "internal/storage/fsys"},
 	{1, "kv/internal/auth", "kv/internal/mvcc"},
 	{1, "kv/internal/watch", "kv/internal/mvcc"},
 
@@ -48,7 +49,7 @@ var allowed = []struct {
 	{3, "internal/core/membership", "cluster event internal/diagnose"},
 	{2, "internal/storage/snapshot", "cluster internal/storage/diskio internal/network/wire internal/storage/fsys"},
 	{2, "internal/network/transport", "cluster internal/network/certs internal/network/wire"},
-	{2, "kv", "statemachine internal/storage/backup internal/storage/diskio kv/internal/auth kv/internal/mvcc kv/internal/watch"},
+	{2, "kv", "statemachine internal/storage/etcdsnap internal/storage/fsys internal/storage/backup internal/storage/diskio kv/internal/auth kv/internal/mvcc kv/internal/watch"},
 	{1, "server/internal/lockapi", ""},
 	{3, "internal/lessor", "cluster statemachine kv"},
 	{0, "server/internal/gateway", ""},
@@ -72,8 +73,8 @@ var allowed = []struct {
 
 	{7, ".", "cluster discovery internal/address event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
 
-	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs kv"},
-	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose server/internal/compaction server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota"},
+	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs internal/storage/diskio internal/storage/etcdsnap kv"},
+	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose server/internal/compaction server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota"},
 	{8, "mustertest", ". cluster event statemachine internal/network/transport"},
 
 	{0, "cmd/muster/internal/systemd", ""},
@@ -84,7 +85,7 @@ var allowed = []struct {
 	{10, "cmd/muster/internal/serveflags", "discovery/spec internal/textfile server"},
 	{11, "cmd/muster/internal/client", "cluster cmd/muster/internal/config cmd/muster/internal/exit internal/address internal/network/certs server"},
 	{10, "cmd/muster/internal/demo", ". cluster server internal/testkit/loopback"},
-	{12, "cmd/muster", ". cluster event internal/storage/fsys server cmd/muster/internal/client cmd/muster/internal/config cmd/muster/internal/demo cmd/muster/internal/etcdflags cmd/muster/internal/exit cmd/muster/internal/logging cmd/muster/internal/serveflags cmd/muster/internal/systemd"},
+	{12, "cmd/muster", ". cluster event internal/storage/etcdsnap internal/storage/fsys server cmd/muster/internal/client cmd/muster/internal/config cmd/muster/internal/demo cmd/muster/internal/etcdflags cmd/muster/internal/exit cmd/muster/internal/logging cmd/muster/internal/serveflags cmd/muster/internal/systemd"},
 	{8, "cmd/mustersim", "internal/testkit/sim"},
 	{8, "examples/counter", ". statemachine"},
 	{8, "test/process", ""},  // tests alone, over the built command

@@ -1,6 +1,6 @@
-// Package backup writes and reads the file that `muster snapshot save` makes. The
-// file contains a directory with a snapshot of the state machine, and a new cluster
-// can be restored from it.
+// Package backup reads and writes the snapshot files of release 0.1.0. Such a file
+// contains a directory with a snapshot of the state machine. Later releases save
+// snapshots in etcd's format (package etcdsnap), and restore both.
 //
 // Snapshots that members send to each other are in package snapshot.
 //

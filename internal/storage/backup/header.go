@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bufio"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -76,13 +77,19 @@ func (h *Header) encode() ([]byte, error) {
 	return append(out, body...), nil
 }
 
+// Detect reports whether r starts like a backup. It consumes nothing.
+func Detect(r *bufio.Reader) bool {
+	start, _ := r.Peek(len(magic))
+	return string(start) == magic
+}
+
 // readHeader reads the header and returns how many bytes it took.
 func readHeader(r io.Reader) (h Header, n int, err error) {
 	head := make([]byte, headLen)
 	if _, err := io.ReadFull(r, head); err != nil && !ends(err) {
 		return h, 0, err
 	} else if err != nil || string(head[:len(magic)]) != magic {
-		return h, 0, fmt.Errorf("%w: it is not a snapshot of muster (snapshots of etcd can't be read)", ErrDamaged)
+		return h, 0, fmt.Errorf("%w: it is not a snapshot of muster", ErrDamaged)
 	}
 	length := binary.LittleEndian.Uint32(head[len(magic):])
 	if length > maxHeader {

@@ -50,6 +50,27 @@ func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (ne
 	return &e.State, e.records, resp, e.err
 }
 
+// Replace returns a state with the given users and roles, and the records that turn old
+// into that state.
+func Replace(old *State, enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) (*State, []Record, error) {
+	e := edit{State: *New()}
+	e.enabled, e.revision = enabled, revision
+	for _, name := range old.Users() {
+		e.deleteRecord(userKind, name)
+	}
+	for _, name := range old.Roles() {
+		e.deleteRecord(roleKind, name)
+	}
+	for _, r := range roles {
+		e.setRole(string(r.GetName()), r.GetKeyPermission())
+	}
+	for _, u := range users {
+		e.setUser(u)
+	}
+	e.set(settingsKind, "", &pb.AuthStatusResponse{Enabled: enabled, AuthRevision: revision})
+	return &e.State, e.records, e.err
+}
+
 // authenticate issues a token for a user whose password was checked. The token consists
 // of the random text in the request and the log index. From the index a member can tell
 // whether the token was issued before the member started.

@@ -7,14 +7,23 @@ import (
 )
 
 // Writer adds changes to Pebble batches. It reuses its buffers.
-type Writer struct{ key, record []byte }
+type Writer struct {
+	// MissedDelete means that a key of the next batch is created although it has an
+	// older version that is no tombstone. No change of that batch is logged as Created,
+	// so that the purge looks for older versions. Write resets the field.
+	MissedDelete bool
+
+	key, record []byte
+}
 
 // Write adds the changes and their event log records to a batch.
 func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 	for i := range changes {
 		w.version(b, &changes[i])
 	}
-	return w.events(b, changes)
+	err := w.events(b, changes)
+	w.MissedDelete = false
+	return err
 }
 
 // BatchBytes returns the approximate number of bytes that a change needs in a batch.
@@ -43,15 +52,15 @@ func (w *Writer) events(b *pebble.Batch, changes []Change) error {
 			first, last = c.Revision, c.Main
 		}
 		kind := Updated
-		switch c.Version {
-		case 0:
+		switch {
+		case c.Deleted():
 			kind = Deleted
-		case 1:
+		case c.Version == 1 && !w.MissedDelete:
 			kind = Created
 		}
 		w.record = AppendEvent(w.record, last, c.Main, kind, c.Key)
 		last = c.Main
-		if len(w.record) < eventRecordLen && i+1 < len(changes) {
+		if len(w.record) < eventRecordLen && i+1 < len(changes) && follows(changes[i+1].Revision, c.Revision) {
 			continue
 		}
 		w.key = AppendEventKey(w.key[:0], first)
@@ -61,4 +70,13 @@ func (w *Writer) events(b *pebble.Batch, changes []Change) error {
 		w.record = w.record[:0]
 	}
 	return nil
+}
+
+// follows reports whether next can follow previous in one record, which does not store
+// sub-revisions. Imported history has gaps where it was compacted.
+func follows(next, previous Revision) bool {
+	if next.Main == previous.Main {
+		return next.Sub == previous.Sub+1
+	}
+	return next.Sub == 0
 }

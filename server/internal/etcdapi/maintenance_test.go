@@ -1,13 +1,14 @@
 package etcdapi
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -22,7 +23,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/storage/backup"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
 func put(t testing.TB, c *clientv3.Client, key, value string) error {
@@ -212,7 +213,11 @@ func TestSnapshot(t *testing.T) {
 	if err != nil || resp.Version != "3.7.0" || len(file)%512 != sha256.Size {
 		t.Fatalf("a snapshot of %d bytes, version %q, %v", len(file), resp.Version, err)
 	}
-	if h, err := backup.Verify(bytes.NewReader(file)); err != nil || h.Revision != 41 {
+	path := filepath.Join(t.TempDir(), "snapshot")
+	if err := errors.Join(os.WriteFile(path, file, 0o600), etcdsnap.Verify(path)); err != nil {
+		t.Fatal(err)
+	}
+	if h, err := etcdsnap.Open(path); err != nil || h.Revision != 41 {
 		t.Errorf("the snapshot: %+v, %v", h, err)
 	}
 
@@ -330,16 +335,11 @@ func TestUnreadSnapshot(t *testing.T) {
 	}
 }
 
-func (r *rig) backups(t testing.TB) (n int) {
+func (r *rig) backups(t testing.TB) int {
 	t.Helper()
-	names, err := r.disk.List("data")
+	files, err := os.ReadDir(r.tempDir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range names {
-		if strings.HasPrefix(name, "backup-") {
-			n++
-		}
-	}
-	return n
+	return len(files)
 }

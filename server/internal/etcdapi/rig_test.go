@@ -112,12 +112,12 @@ func (n *fakeNode) Transfer(_ context.Context, id cluster.NodeID) error {
 
 // rig is a server with a fake node and an in-memory listener.
 type rig struct {
-	node   *fakeNode
-	lis    *bufconn.Listener
-	disk   vfs.FS // of the store
-	api    *Server
-	srv    *grpc.Server
-	tokens *Tokens
+	node    *fakeNode
+	lis     *bufconn.Listener
+	tempDir string // of the store
+	api     *Server
+	srv     *grpc.Server
+	tokens  *Tokens
 }
 
 func newRig(t testing.TB, change ...func(*Config)) *rig {
@@ -127,7 +127,8 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 		t.Fatal(err)
 	}
 	tokens := NewTokens(0)
-	store := kv.New(kv.Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Tokens: tokens})
+	tempDir := t.TempDir()
+	store := kv.New(kv.Options{FS: fs, TempDir: tempDir, CacheBytes: 1 << 20, MemTableBytes: 1 << 20, Tokens: tokens})
 	if _, err := store.Open("data"); err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +152,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	api := New(cfg)
 	srv := grpc.NewServer(api.Options()...)
 	api.Register(srv)
-	r := &rig{node: n, lis: bufconn.Listen(1 << 20), disk: fs, api: api, srv: srv, tokens: cfg.Auth.Tokens}
+	r := &rig{node: n, lis: bufconn.Listen(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})
 	go func() { defer close(done); srv.Serve(r.lis) }()
 	t.Cleanup(func() {

@@ -50,7 +50,7 @@ type Store interface {
 	Alarms() []*pb.AlarmMember
 	Hash(ctx context.Context) (sum uint32, rev int64, err error)
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
-	Backup() (*kv.Backup, error)
+	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
 }
 
 const (

@@ -1,11 +1,11 @@
 package etcdapi
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha256"
 	"hash"
+	"io"
 	"slices"
 	"time"
 
@@ -13,13 +13,17 @@ import (
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
 const (
 	snapshotChunk = 64 << 10 // maximum bytes in one message
 	// maxSnapshots limits the snapshots that are sent at the same time. Each keeps
-	// data on disk that the store has replaced since.
+	// a copy of the store on disk.
 	maxSnapshots = 4
 	// defaultSnapshotTimeout is how long a client may take to receive one message.
 	defaultSnapshotTimeout = 5 * time.Minute
@@ -34,7 +38,7 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 }
 
 // Snapshot implements etcd's Maintenance.Snapshot. It sends the state of this
-// member at the time of the request, in the format of package backup, followed by
+// member at the time of the request, as a database of etcd, followed by
 // its SHA-256.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
 	select {
@@ -59,19 +63,16 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 }
 
 func (s *maintenanceService) sendSnapshot(w *snapshotWriter) error {
-	b, err := s.cfg.Store.Backup()
+	file, err := s.cfg.Store.Export(w.ctx, w.progress())
+	if diskio.IsFull(err) {
+		return status.Errorf(codes.ResourceExhausted, "muster: the member can't prepare a snapshot: %v; free some space, or start it with --snapshot-temp-dir", err)
+	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = b.Close() }() // files that can't be deleted now are deleted at the next start
-	if w.left, err = b.Size(); err != nil {
-		return err
-	}
-	buf := bufio.NewWriterSize(w, snapshotChunk)
-	if err := b.Write(w.ctx, buf); err != nil {
-		return err
-	}
-	if err := buf.Flush(); err != nil {
+	defer file.Close()
+	w.left = file.Size
+	if _, err := io.CopyBuffer(w, file, make([]byte, snapshotChunk)); err != nil {
 		return err
 	}
 	return w.send(&pb.SnapshotResponse{Blob: w.sum.Sum(nil), Version: storageVersion})
@@ -92,6 +93,18 @@ func (w *snapshotWriter) send(m *pb.SnapshotResponse) error {
 	w.timer.Reset(w.timeout)
 	defer w.timer.Stop()
 	return w.out.Send(m)
+}
+
+// progress returns a function that reports how much of the snapshot is prepared, if the
+// client has asked for that.
+func (w *snapshotWriter) progress() func(percent int) {
+	wanted, last := len(metadata.ValueFromIncomingContext(w.ctx, etcdsnap.ProgressKey)) > 0, 0
+	return func(percent int) {
+		if wanted && percent > last && percent < 100 {
+			last = percent
+			_ = w.send(&pb.SnapshotResponse{RemainingBytes: uint64(100 - percent)}) // after an error, w.ctx ends
+		}
+	}
 }
 
 // Write implements [io.Writer].

@@ -1,0 +1,160 @@
+package etcdsnap
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sample writes a database from shuffled changes, in many runs.
+func sample(t *testing.T) (path string, st State, changes []Change) {
+	t.Helper()
+	for i := range int64(600) {
+		kv := &mvccpb.KeyValue{Key: fmt.Append(nil, "key", i), ModRevision: 2 + i/3}
+		if i%5 != 0 {
+			kv.CreateRevision, kv.Version, kv.Lease, kv.Value = 2, i, i%2, bytes.Repeat([]byte("v"), int(i%40))
+		}
+		changes = append(changes, Change{kv, uint32(i % 3)})
+	}
+	st = State{
+		Revision: 1000, Compacted: 5, Leases: []Lease{{1, 60, 30}}, Alarms: []*pb.AlarmMember{{MemberID: 1, Alarm: pb.AlarmType_NOSPACE}},
+		Auth: Auth{true, 7, []*authpb.User{{Name: []byte("root"), Password: []byte("hash")}}, []*authpb.Role{{Name: []byte("r")}}},
+	}
+	path = filepath.Join(t.TempDir(), "db")
+	w, err := Create(path)
+	must(t, err)
+	w.sorter.runBytes = 8 << 10
+	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(len(changes)) {
+		must(t, w.Add(changes[i]))
+	}
+	must(t, errors.Join(w.Finish(t.Context(), st, func(int64) {}), w.Close()))
+	return path, st, changes
+}
+
+func readAll(path string) (st State, all []Change, err error) {
+	f, err := Open(path)
+	if err != nil {
+		return st, nil, err
+	}
+	for last := (Position{}); ; last = all[len(all)-1].Position() {
+		more, err := f.Changes(last, 20_000)
+		if err != nil || len(more) == 0 {
+			return f.State, all, err
+		}
+		all = append(all, more...)
+	}
+}
+
+func TestRoundTrip(t *testing.T) {
+	path, wantState, want := sample(t)
+	st, got, err := readAll(path)
+	if err != nil || fmt.Sprint(st) != fmt.Sprint(wantState) || len(got) != len(want) {
+		t.Fatalf("read %v and %d changes (%v), want %v and %d", st, len(got), err, wantState, len(want))
+	}
+	for i := range want {
+		if got[i].Sub != want[i].Sub || !proto.Equal(got[i].KeyValue, want[i].KeyValue) {
+			t.Fatalf("change %d is %v, want %v", i, got[i], want[i])
+		}
+	}
+}
+
+func TestVerify(t *testing.T) {
+	path, _, _ := sample(t)
+	db, err := os.ReadFile(path)
+	must(t, err)
+	sum := sha256.Sum256(db)
+	for name, c := range map[string]struct {
+		file []byte
+		want error
+	}{
+		"complete":       {append(bytes.Clone(db), sum[:]...), nil},
+		"wrong checksum": {append(bytes.Clone(db), make([]byte, 32)...), ErrDamaged},
+		"no checksum":    {db, ErrNoChecksum},
+		"truncated":      {db[:10_001], ErrDamaged},
+		"empty":          {nil, ErrForeign},
+		"text":           {bytes.Repeat([]byte("text"), 1024), ErrForeign},
+	} {
+		must(t, os.WriteFile(path, c.file, 0o600))
+		if err := Verify(path); !errors.Is(err, c.want) {
+			t.Errorf("%s: %v, want %v", name, err, c.want)
+		}
+	}
+}
+
+func TestOpenNamesTheCause(t *testing.T) {
+	path, _, _ := sample(t)
+	expect := func(want string) {
+		t.Helper()
+		if _, err := Open(path); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	update := func(f func(*bolt.Tx) error) {
+		db, err := bolt.Open(path, 0, nil)
+		must(t, err)
+		must(t, cmp.Or(db.Update(f), db.Close()))
+	}
+	var root uint64
+	update(func(tx *bolt.Tx) error {
+		expect("a running etcd")
+		root = uint64(tx.Bucket([]byte(keyBucket)).Root())
+		return tx.Bucket([]byte(metaBucket)).Put([]byte(storageVersionKey), []byte("3.8.0"))
+	})
+	expect("from etcd 3.8.0")
+	update(func(tx *bolt.Tx) error { return tx.DeleteBucket([]byte(metaBucket)) })
+	expect("not a snapshot")
+
+	db, err := os.ReadFile(path)
+	must(t, err)
+	binary.NativeEndian.PutUint64(db[root*4096+pageHeaderLen+8:], root) // the page is its own child
+	must(t, os.WriteFile(path, db, 0o600))
+	expect("invalid reference")
+	must(t, os.Truncate(path, 5*4096))
+	expect("incomplete")
+}
+
+// Without a checksum, damage may go unnoticed. But it must not crash the reader.
+func TestRandomDamageGivesOneLine(t *testing.T) {
+	path, _, _ := sample(t)
+	db, err := os.ReadFile(path)
+	must(t, err)
+	out, err := os.OpenFile(path, os.O_WRONLY, 0)
+	must(t, err)
+	defer out.Close()
+	rnd, noticed := rand.New(rand.NewPCG(2, 2)), 0
+	for range 1000 {
+		b := bytes.Clone(db)
+		b[rnd.IntN(len(b)/4096)*4096+rnd.IntN(32<<rnd.IntN(8))] ^= 1 << rnd.IntN(8)
+		_, err := out.WriteAt(b, 0)
+		must(t, err)
+		if _, _, err := readAll(path); err != nil {
+			if noticed++; strings.Contains(err.Error(), "\n") {
+				t.Errorf("the error has several lines: %v", err)
+			}
+		}
+	}
+	if noticed < 300 {
+		t.Errorf("only %d of 1000 flipped bits were noticed", noticed)
+	}
+}

@@ -1,0 +1,125 @@
+package etcdsnap
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	bolt "go.etcd.io/bbolt"
+)
+
+// Errors about the content of a file.
+var (
+	ErrForeign    = errors.New("the file is not a snapshot of etcd or muster")
+	ErrDamaged    = errors.New("damaged backup")
+	ErrNoChecksum = errors.New("the file does not end with a checksum: it is incomplete, " +
+		"or it was copied from etcd's data directory and needs `muster restore --skip-hash-check`")
+)
+
+func damaged(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
+}
+
+// The layout of bbolt's pages; see internal/common/page.go in bbolt.
+const (
+	pageHeaderLen = 16 // ID (8), flags (2), number of elements (2), overflow (4)
+	elementLen    = 16 // in a branch page: offset of the key (4), its length (4), ID of the child (8)
+	branchFlag    = 1
+	leafFlag      = 2
+	boltMagic     = 0xED0CDAED // follows the header of the first page
+)
+
+// openFile opens a file that starts like a bbolt database.
+func openFile(path string) (f *os.File, size int64, err error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, 0, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, 0, errors.New("a snapshot must be a regular file; in etcd's data directory it is member/snap/db")
+	}
+	if f, err = os.Open(path); err != nil {
+		return nil, 0, err
+	}
+	var magic [4]byte
+	if _, err = f.ReadAt(magic[:], pageHeaderLen); err == io.EOF || err == nil && binary.NativeEndian.Uint32(magic[:]) != boltMagic {
+		err = ErrForeign
+	}
+	if err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	return f, info.Size(), nil
+}
+
+// Verify checks the SHA-256 at the end of a file.
+func Verify(path string) error {
+	f, size, err := openFile(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	switch size % 512 { // a database consists of whole pages
+	case sha256.Size:
+	case 0:
+		return ErrNoChecksum
+	default:
+		return damaged("the file is incomplete")
+	}
+	sum := sha256.New()
+	if _, err := io.CopyN(sum, f, size-sha256.Size); err != nil {
+		return err
+	}
+	want, err := io.ReadAll(f)
+	if err == nil && !bytes.Equal(sum.Sum(nil), want) {
+		return damaged("the SHA-256 at the end of the file does not match its content")
+	}
+	return err
+}
+
+// checkPages checks that the pages of each bucket form a tree inside the file. bbolt
+// would follow a cycle until it runs out of memory. Its own Tx.Check is not safe for
+// damaged files, because it runs in a goroutine that a memory fault can crash.
+func checkPages(tx *bolt.Tx, f *os.File, size int64) error {
+	if tx.Size() > size {
+		return damaged("the file is incomplete: it has %d of %d bytes", size, tx.Size())
+	}
+	pageSize := int64(tx.DB().Info().PageSize)
+	seen := make([]bool, tx.Size()/pageSize)
+	checkTree := func(_ []byte, b *bolt.Bucket) error {
+		if b.Root() == 0 { // a small bucket, which is stored inside its parent
+			return nil
+		}
+		header := make([]byte, pageHeaderLen)
+		for stack := []uint64{uint64(b.Root())}; len(stack) > 0; {
+			id := stack[len(stack)-1]
+			stack = stack[:len(stack)-1]
+			if id >= uint64(len(seen)) || seen[id] {
+				return damaged("invalid reference to page %d", id)
+			}
+			seen[id] = true
+			if _, err := f.ReadAt(header, int64(id)*pageSize); err != nil {
+				return err
+			}
+			flags, count := binary.NativeEndian.Uint16(header[8:]), int(binary.NativeEndian.Uint16(header[10:]))
+			if flags == leafFlag {
+				continue
+			}
+			elements := make([]byte, count*elementLen)
+			if _, err := f.ReadAt(elements, int64(id)*pageSize+pageHeaderLen); err != nil || flags != branchFlag || count == 0 {
+				return damaged("page %d is invalid", id)
+			}
+			for i := count - 1; i >= 0; i-- {
+				stack = append(stack, binary.NativeEndian.Uint64(elements[i*elementLen+8:]))
+			}
+		}
+		return nil
+	}
+	if err := checkTree(nil, tx.Cursor().Bucket()); err != nil {
+		return err
+	}
+	return tx.ForEach(checkTree)
+}

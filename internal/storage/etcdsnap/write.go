@@ -1,0 +1,162 @@
+package etcdsnap
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"os"
+
+	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	// storageVersion is the version in the files that this package writes. etcd 3.7 has
+	// the same buckets as 3.6, but etcd 3.6 refuses a file that names a later version.
+	storageVersion = "3.6.0"
+
+	runBytes         = 32 << 20
+	transactionBytes = 8 << 20
+	changeOverhead   = 64 // approximate bytes of a change besides its key and value
+)
+
+// SpaceToWrite returns the disk space that a [Writer] may need for a number of changes
+// whose keys and values have this many bytes together. It stores them twice, and the
+// pages of the database may be half empty.
+func SpaceToWrite(changes, bytes int64) int64 { return 3*(bytes+changes*changeOverhead) + 1<<20 }
+
+// Writer writes the database of a snapshot. The caller appends the SHA-256.
+type Writer struct {
+	path    string
+	sorter  sorter
+	last    int64 // highest revision that was added
+	written int64 // number of changes in the database
+}
+
+// Create returns a Writer for a new database at path. It keeps a temporary file next
+// to the database until it is closed.
+func Create(path string) (*Writer, error) {
+	f, err := os.OpenFile(path+".sort", os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return &Writer{path: path, sorter: sorter{file: f, runBytes: runBytes}, last: 1}, nil
+}
+
+// Close deletes the temporary file.
+func (w *Writer) Close() error {
+	return errors.Join(w.sorter.file.Close(), os.Remove(w.sorter.file.Name()))
+}
+
+// Add adds a copy of a change. Changes may be added in any order.
+func (w *Writer) Add(c Change) error {
+	w.last = max(w.last, c.ModRevision)
+	stored, mark := c.KeyValue, byte(0)
+	if c.Deleted() {
+		stored, mark = &mvccpb.KeyValue{Key: c.Key}, deleteMark
+	}
+	record := append(c.Position().append(make([]byte, 0, positionLen+1+proto.Size(stored))), mark)
+	record, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(record, stored)
+	if err != nil {
+		return err
+	}
+	return w.sorter.add(record)
+}
+
+// Finish writes the database. From time to time it calls progress with the number of
+// changes that it has written.
+//
+// The database is synced after every few MiB. Otherwise gigabytes of unwritten pages
+// could delay the syncs of a Raft log on the same disk.
+func (w *Writer) Finish(ctx context.Context, st State, progress func(changes int64)) error {
+	if st.Revision > w.last {
+		// etcd takes its revision from the last change. A bumped revision has no
+		// change, so delete the empty key, which no client can see.
+		if err := w.Add(Change{KeyValue: &mvccpb.KeyValue{ModRevision: st.Revision}}); err != nil {
+			return err
+		}
+	}
+	records, err := w.sorter.merge()
+	if err != nil {
+		return err
+	}
+	db, err := bolt.Open(w.path, 0o600, &bolt.Options{PageSize: 4096})
+	if err != nil {
+		return err
+	}
+	err = db.Update(st.write)
+	for err == nil && records.Len() > 0 {
+		err = cmp.Or(db.Update(func(tx *bolt.Tx) error { return w.writeChanges(tx, records) }), ctx.Err())
+		progress(w.written)
+	}
+	var size int64
+	if err == nil {
+		err = db.View(func(tx *bolt.Tx) error { size = tx.Size(); return nil })
+	}
+	if err = errors.Join(err, db.Close()); err != nil {
+		return err
+	}
+	return os.Truncate(w.path, size) // bbolt allocates ahead
+}
+
+// writeChanges writes as many records as fit into one transaction.
+func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
+	b := tx.Bucket([]byte(keyBucket))
+	b.FillPercent = 1 // keys are only appended
+	for size := 0; size < transactionBytes && records.Len() > 0; w.written++ {
+		record, err := records.next()
+		if err != nil {
+			return err
+		}
+		key, value := record[:positionLen+1], record[positionLen+1:]
+		if key[positionLen] != deleteMark {
+			key = key[:positionLen]
+		}
+		if err := b.Put(key, value); err != nil {
+			return err
+		}
+		size += len(record) + changeOverhead
+	}
+	return nil
+}
+
+// write creates all buckets, and fills those that hold no keys.
+func (st State) write(tx *bolt.Tx) (err error) {
+	for _, name := range []string{keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, "cluster", "members", "members_removed"} {
+		if _, err := tx.CreateBucket([]byte(name)); err != nil {
+			return err
+		}
+	}
+	put := func(bucket string, key, value []byte) { err = cmp.Or(err, tx.Bucket([]byte(bucket)).Put(key, value)) }
+	encode := func(m proto.Message) []byte {
+		b, merr := proto.Marshal(m)
+		err = cmp.Or(err, merr)
+		return b
+	}
+	put(metaBucket, []byte(storageVersionKey), []byte(storageVersion))
+	if st.Compacted >= 0 {
+		compacted := Position{Revision: st.Compacted}.append(nil)
+		put(metaBucket, []byte(scheduledCompactionKey), compacted)
+		put(metaBucket, []byte(finishedCompactionKey), compacted)
+	}
+	for _, l := range st.Leases {
+		put(leaseBucket, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), encode(&leasepb.Lease{ID: l.ID, TTL: l.TTL, RemainingTTL: l.Remaining}))
+	}
+	for _, a := range st.Alarms {
+		put(alarmBucket, encode(a), nil)
+	}
+	if st.Auth.Enabled {
+		put(authBucket, []byte(authEnabledKey), []byte{1})
+	}
+	put(authBucket, []byte(authRevisionKey), binary.BigEndian.AppendUint64(nil, st.Auth.Revision))
+	for _, u := range st.Auth.Users {
+		put(userBucket, u.Name, encode(u))
+	}
+	for _, r := range st.Auth.Roles {
+		put(roleBucket, r.Name, encode(r))
+	}
+	return err
+}

@@ -1,0 +1,167 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Export is a temporary file with a copy of a store, as a database of etcd. Followed by
+// its SHA-256, it is a snapshot that etcdutl and [Import] can restore.
+type Export struct {
+	Size int64 // in bytes
+
+	file *os.File
+	dir  string
+}
+
+// Read implements [io.Reader].
+func (e *Export) Read(b []byte) (int, error) { return e.file.Read(b) }
+
+// Close deletes the file.
+func (e *Export) Close() error { return errors.Join(e.file.Close(), os.RemoveAll(e.dir)) }
+
+// MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
+// remove it.
+func (s *Store) MkdirTemp() (string, error) {
+	parent := s.opt.TempDir
+	if parent == "" && s.opt.FS == vfs.Default {
+		parent = s.dir
+	}
+	return os.MkdirTemp(parent, backupPrefix+"tmp")
+}
+
+// Export copies everything that was applied before the call to a temporary file, without
+// blocking writes. Concurrent calls run one after the other. From time to time it calls
+// progress with a percentage. The caller must close the Export.
+//
+// Export needs up to three times the size of all keys and values in Options.TempDir. If
+// less is free, it writes nothing and returns an error that wraps ENOSPC.
+func (s *Store) Export(ctx context.Context, progress func(percent int)) (_ *Export, err error) {
+	select {
+	case s.exporting <- struct{}{}:
+		defer func() { <-s.exporting }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	dir, err := s.MkdirTemp()
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.RemoveAll(dir))
+		}
+	}()
+	path := filepath.Join(dir, "db")
+	if err := s.export(ctx, path, progress); err != nil {
+		return nil, err
+	}
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return &Export{Size: info.Size(), file: file, dir: dir}, nil
+}
+
+func (s *Store) export(ctx context.Context, path string, progress func(percent int)) (err error) {
+	w, err := etcdsnap.Create(path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, w.Close()) }()
+	var exported etcdsnap.State
+	var total, size, added int64
+	report := func(written int64) { progress(int(min(100, 50*(added+written)/max(total, 1)))) }
+	err = s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
+		if exported, err = exportState(sn, st); err != nil {
+			return err
+		}
+		err := eachKeptVersion(ctx, sn, st, func(c mvcc.Change) error {
+			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
+			return nil
+		})
+		if err = cmp.Or(err, fsys.CheckSpace(filepath.Dir(path), etcdsnap.SpaceToWrite(total, size))); err != nil {
+			return err
+		}
+		kv := &mvccpb.KeyValue{}
+		return eachKeptVersion(ctx, sn, st, func(c mvcc.Change) error {
+			if added++; added%256 == 0 {
+				report(0)
+			}
+			kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
+			kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease
+			return w.Add(etcdsnap.Change{KeyValue: kv, Sub: c.Sub})
+		})
+	})
+	if err != nil {
+		return err
+	}
+	return w.Finish(ctx, exported, report)
+}
+
+// exportState reads everything except the keys.
+func exportState(r pebble.Reader, st *state) (etcdsnap.State, error) {
+	out := etcdsnap.State{Revision: st.current, Compacted: st.compacted}
+	alarms, alarmErr := readAlarms(r)
+	users, authErr := readAuth(r)
+	leaseErr := eachLease(r, func(l Lease) { out.Leases = append(out.Leases, etcdsnap.Lease(l)) })
+	if err := cmp.Or(alarmErr, authErr, leaseErr); err != nil {
+		return out, fmt.Errorf("read revision %d: %w", st.current, err)
+	}
+	out.Alarms, out.Auth = alarms, etcdsnap.Auth{Enabled: users.Enabled(), Revision: users.Revision()}
+	for _, name := range users.Users() {
+		u, _ := users.User(name)
+		out.Auth.Users = append(out.Auth.Users, u)
+	}
+	for _, name := range users.Roles() {
+		r, _ := users.Role(name)
+		out.Auth.Roles = append(out.Auth.Roles, r)
+	}
+	return out, nil
+}
+
+// eachKeptVersion visits the versions that a complete purge keeps. Unlike eachVersion, it
+// includes the deletes of the compacted revision, which watches still receive.
+func eachKeptVersion(ctx context.Context, db pebble.Reader, st *state, visit func(mvcc.Change) error) error {
+	var r mvcc.Reader
+	var changedAtCompaction []byte // the last key that has a version at the compacted revision
+	lower, upper := mvcc.Span{}.Bounds()
+	return eachEntry(ctx, db, lower, upper, func(it *pebble.Iterator) error {
+		c, err := r.Decode(it)
+		if err != nil {
+			return err
+		}
+		if c.Main < st.compacted {
+			if !c.Deleted() && !bytes.Equal(c.Key, changedAtCompaction) {
+				err = visit(c)
+			}
+			it.NextPrefix()
+			return err
+		}
+		if c.Main == st.compacted {
+			changedAtCompaction = append(changedAtCompaction[:0], c.Key...)
+		}
+		if c.Main <= st.current {
+			err = visit(c)
+		}
+		it.Next()
+		return err
+	})
+}

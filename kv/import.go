@@ -1,0 +1,127 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Import converts a file in etcd's format to a snapshot of a store in the empty directory
+// dir, for [PrepareFounding] and [InspectImage]. It does not verify the file's checksum.
+// From time to time it calls progress with a percentage.
+//
+// If dir has less free space than the size of the file, Import writes nothing and returns
+// an error that wraps ENOSPC.
+func Import(ctx context.Context, file, dir string, progress func(percent int)) error {
+	f, err := etcdsnap.Open(file)
+	if err != nil {
+		return err
+	}
+	if err := fsys.CheckSpace(dir, f.Size); err != nil {
+		return err
+	}
+	if err := vfs.Default.MkdirAll(vfs.Default.PathJoin(dir, snapshotDBDir), 0o755); err != nil {
+		return err
+	}
+	s, d, err := openSnapshot(vfs.Default, dir)
+	if err != nil {
+		return err
+	}
+	defer s.cache.Unref()
+	return errors.Join(s.importFile(ctx, d, f, progress), d.db.Close())
+}
+
+func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, progress func(percent int)) error {
+	a := &s.applier
+	if err := a.attach(d); err != nil {
+		return err
+	}
+	st := state{current: f.Revision, compacted: f.Compacted}
+	// batch does what one Apply call does, with a function in place of commands.
+	batch := func(write func() error) error {
+		st.applied++
+		return cmp.Or(a.start(), write(), a.commit(new(st)), a.finish(), ctx.Err())
+	}
+	var last etcdsnap.Position
+	for size := int64(0); ; size += importBatchBytes {
+		progress(int(min(99, 100*size/f.Size)))
+		changes, err := f.Changes(last, importBatchBytes)
+		if err != nil {
+			return err
+		}
+		if len(changes) == 0 {
+			break
+		}
+		last = changes[len(changes)-1].Position()
+		err = batch(func() error { return a.importChanges(changes) })
+		if err == nil && size%s.opt.MemTableBytes < importBatchBytes {
+			err = s.flush(d) // on a full disk this fails, where further writes would wait forever
+		}
+		if err != nil {
+			return err
+		}
+	}
+	err := batch(func() error {
+		a.importLeases(f.Leases)
+		if len(f.Alarms) > 0 {
+			slices.SortFunc(f.Alarms, byKindAndMember)
+			if err := a.setAlarms(f.Alarms); err != nil {
+				return err
+			}
+		}
+		return a.importAuth(f.Auth)
+	})
+	return cmp.Or(err, s.flush(d))
+}
+
+const importBatchBytes = 1 << 20
+
+// importChanges writes changes of another store at their own revisions. They must be in
+// order, and newer than all versions in this store.
+func (a *applier) importChanges(changes []etcdsnap.Change) error {
+	for _, c := range changes {
+		previous, exists, err := a.latest(c.Key, false)
+		if err != nil {
+			return err
+		}
+		if exists && c.Version == 1 { // the other store has compacted the delete in between
+			a.writer.MissedDelete = true
+		}
+		a.moveAttachment(c.Key, previous.Lease, c.Lease)
+		// The size of the changes is bounded, so they don't count towards a partial batch.
+		a.pending.changes = append(a.pending.changes, mvcc.Change{
+			Key: c.Key, Value: c.Value, Revision: mvcc.Revision{Main: c.ModRevision, Sub: c.Sub},
+			Meta: mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease},
+		})
+	}
+	return nil
+}
+
+// importLeases adds or replaces leases.
+func (a *applier) importLeases(leases []etcdsnap.Lease) {
+	for _, imported := range leases {
+		l := Lease{ID: imported.ID, TTL: min(max(imported.TTL, 1), MaxLeaseTTL), Remaining: min(max(imported.Remaining, 0), MaxLeaseTTL)}
+		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
+		a.leaseChanged(l, nil)
+		a.leaseChanged(l, LeaseFollower.LeaseGranted)
+	}
+}
+
+// importAuth replaces all users and roles.
+func (a *applier) importAuth(imported etcdsnap.Auth) error {
+	next, changed, err := auth.Replace(a.cached.auth, imported.Enabled, imported.Revision, imported.Users, imported.Roles)
+	if err != nil {
+		return err
+	}
+	a.setAuth(next, changed)
+	a.cached.tokens.ForgetAll()
+	return nil
+}
