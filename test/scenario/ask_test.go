@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -67,6 +68,7 @@ func TestAsk(t *testing.T) {
 		if err := n2.Close(); err != nil {
 			t.Fatal(err)
 		}
+		synctest.Wait() // until n1 has seen that the connection is closed
 		ask(stopped, "hi", muster.ErrUnreachable)
 		c.Restart("n2")
 		c.Until(ctx, "n2 answers again", func() bool {
