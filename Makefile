@@ -118,6 +118,17 @@ bench-test: ## build and test the benchmarks' own code
 compat: ## hold muster to a real etcd: the tests of test/etcd
 	cd test/etcd && $(GO) test -vet=off -count 1 -p 1 -timeout 30m ./...
 
+.PHONY: compat-releases
+compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots and live moves with earlier releases of etcd
+	for dir in $(abspath $^); do $(GO) -C test/etcd test -count 1 ./migration -etcd "$$dir"; done
+
+# Each release is built in a module of its own, with its own dependencies.
+bin/etcd-v%:
+	module=$$(mktemp -d); trap 'rm -rf "$$module"' EXIT; cd "$$module"; $(GO) mod init etcd; \
+	$(GO) get go.etcd.io/etcd/server/v3@v$* go.etcd.io/etcd/etcdutl/v3@v$*; \
+	$(GO) build -o out/ go.etcd.io/etcd/server/v3 go.etcd.io/etcd/etcdutl/v3; \
+	mv out/server out/etcd; mkdir -p "$(CURDIR)/bin"; mv out "$(abspath $@)"
+
 .PHONY: compat-kubernetes
 compat-kubernetes: ## the tests of Kubernetes' storage layer on muster (some five minutes of CPU time to compile, once)
 	cd test/etcd/kubernetes && $(GO) test -count 1 -timeout 40m . $(KUBERNETES)

@@ -42,6 +42,7 @@ type applier struct {
 	firstChange    int       // len(pending.changes) before the current command
 	changeCount    int       // changes of the current command, including those in partial batches
 	partialBatches int       // number of partial batches that the current Apply call has written
+	spansCalls     bool      // a migration makes changes visible in another Apply call than the one that stores them
 	detachedKeys   int       // number of keys that the current Apply call has detached from leases
 }
 
@@ -52,7 +53,7 @@ func (a *applier) attach(d *database) error {
 	a.view = view{Reader: mvcc.Reader{DB: d.db}, uncommitted: &a.pending}
 	a.disk = mvcc.Reader{DB: d.db, OnDisk: true}
 	a.recent = newRecent(d.state.Load().applied)
-	return errors.Join(a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d))
+	return errors.Join(a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d), a.loadMigration(d))
 }
 
 // apply executes the commands of one Apply call.
@@ -86,6 +87,7 @@ func (a *applier) start() error {
 	st := a.database.state.Load()
 	a.rev, a.baseRevision, a.compacted = st.current, st.current, st.compacted
 	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.added = 0, 0, 0, 0
+	a.spansCalls = false
 	if !a.database.flushed.Swap(false) {
 		return nil
 	}
@@ -132,7 +134,7 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 // refuses reports whether err refuses a command, rather than stopping the member.
 func refuses(err error) bool {
 	_, grpc := status.FromError(err)
-	return grpc || errors.Is(err, ErrBadCommand) || errors.Is(err, ErrLeaseTerm)
+	return grpc || errors.Is(err, ErrBadCommand) || errors.Is(err, ErrLeaseTerm) || errors.Is(err, errStaleStep)
 }
 
 // execute executes a command if the alarms and the permissions at this point of the
@@ -141,6 +143,12 @@ func refuses(err error) bool {
 func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	c, err := decodeCommand(e)
 	if err != nil {
+		return nil, err
+	}
+	if c.step != nil {
+		return &pb.ResponseHeader{}, a.migrate(c.step)
+	}
+	if err := a.checkMigration(&c); err != nil {
 		return nil, err
 	}
 	if err := a.checkAlarms(&c); err != nil {

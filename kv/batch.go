@@ -95,7 +95,7 @@ func (a *applier) commit(st *state) error {
 	if _, err := a.writeBatch(st); err != nil {
 		return fmt.Errorf("write revisions up to %d: %w", st.current, err)
 	}
-	st.auth = a.cached.auth
+	st.auth, st.migration = a.cached.auth, a.cached.migration
 	compacted := st.compacted != a.database.state.Load().compacted
 	a.database.state.Store(st)
 	a.cached.leases.publish()
@@ -103,7 +103,7 @@ func (a *applier) commit(st *state) error {
 		a.database.purger.notify()
 	}
 	if a.hub != nil {
-		a.hub.Publish(a.pending.changes, a.partialBatches == 0, st.current)
+		a.hub.Publish(a.pending.changes, a.partialBatches == 0 && !a.spansCalls, st.current)
 	}
 	return nil
 }
@@ -169,12 +169,18 @@ func (s *Store) removeUnfinished(d *database) error {
 const removeBatchBytes = 1 << 20
 
 func (d *database) removeAfter(current int64) error {
+	migration, err := readMigration(d.db)
+	if err != nil {
+		return err
+	}
+	// Keep what earlier, finished calls have stored for a migration.
+	from := migration.Last.Next(max(migration.Last.Revision, current+1))
 	b := d.db.NewBatch()
 	defer closeQuietly(b)
 	var events []mvcc.Event
 	var key []byte
-	lower, upper := mvcc.EventBounds(mvcc.Revision{Main: current + 1})
-	err := mvcc.VisitEntries(d.db, lower, upper, func(it *pebble.Iterator) (bool, error) {
+	lower, upper := mvcc.EventBounds(mvcc.Revision{Main: from.Revision, Sub: from.Sub})
+	err = mvcc.VisitEntries(d.db, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		record, err := it.ValueAndErr()
 		if err != nil {
 			return false, err

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/musterhq/muster/internal/migration/record"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -32,6 +33,7 @@ const (
 	opAlarm           = 8
 	opAuth            = 9  // header: the index of the request's type in authRequestTypes (1)
 	opAs              = 10 // see EncodeAs
+	opMigration       = 11 // followed by a record.Step instead of a request
 )
 
 // requestTypes lists the type of request for each op.
@@ -207,6 +209,7 @@ type command struct {
 	caller    Caller
 	op        byte
 	put       put           // the request, if op is opPut
+	step      *record.Step  // the request, if op is opMigration
 	request   proto.Message // the request, for all other ops
 	term, seq uint64        // of the leader that sent a lease command; 0: a client sent it
 }
@@ -221,6 +224,12 @@ func decodeCommand(e statemachine.Entry) (c command, err error) {
 	c.caller, c.op, b = caller, b[0], b[1:]
 	if c.op == opPut {
 		if c.put, ok = decodePut(b); !ok {
+			return c, ErrBadCommand
+		}
+		return c, nil
+	}
+	if c.op == opMigration {
+		if c.step, err = record.Decode(b); err != nil {
 			return c, ErrBadCommand
 		}
 		return c, nil

@@ -86,6 +86,7 @@
 //   - batch.go, state.go: what one Apply call writes to Pebble
 //   - snapshot.go: copies of the whole store for other members
 //   - export.go, import.go, restore.go: snapshot files in etcd's format; backup.go: in muster's first format
+//   - migration.go: how the store follows a running etcd
 //   - hash.go: visits everything that is stored, for checksums
 //   - kv/internal/mvcc, watch and auth: storage of versions, watches, users and roles
 package kv

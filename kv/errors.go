@@ -65,6 +65,16 @@ var (
 		"which is too much for one response: set a limit, split the range, or use RangeStream")
 )
 
+// Errors of requests during a migration from etcd. The request changed nothing.
+var (
+	ErrMigrating = status.Error(codes.FailedPrecondition, "muster: this cluster is read-only while it follows etcd in a migration: "+
+		"write to etcd, or run `muster migrate finish`")
+	ErrMigrationAborted = status.Error(codes.FailedPrecondition, "muster: this cluster is read-only because its migration from etcd was aborted: "+
+		"write to etcd, or continue with `muster migrate --from`")
+	ErrMigrationIncomplete = status.Error(codes.Unavailable, "muster: this cluster has not copied all data of etcd yet: "+
+		"`muster migrate status` shows the progress")
+)
+
 var (
 	// ErrBadCommand is the reply to a command that this package did not encode. The
 	// command changed nothing on any member.

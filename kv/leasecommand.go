@@ -52,9 +52,14 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 		return nil, err
 	}
 	a.detachRanges(leases)
+	a.removeLease(id)
+	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.rev}}, nil
+}
+
+// removeLease deletes a lease, but not its keys.
+func (a *applier) removeLease(id int64) {
 	a.deleteUnversioned(mvcc.LeaseKey(id))
 	a.leaseChanged(Lease{ID: id}, nil)
-	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.rev}}, nil
 }
 
 // attached visits the keys that are attached to a lease, sorted, as the current

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/musterhq/muster/internal/migration/record"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -20,7 +21,9 @@ type state struct {
 
 	unfinished bool // the database contains partial batches of an unfinished Apply call, with revisions above current
 
-	auth *Auth // users and roles at this index; not encoded, and set only in published states
+	// These fields are not encoded, and are set only in published states.
+	auth      *Auth
+	migration *record.Record
 }
 
 const (

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/migration/record"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -28,11 +29,12 @@ type unversioned struct {
 // cachedState holds the unversioned records that are kept in memory. Only the
 // applier modifies them. Other goroutines may read the alarms, the leases and written.
 type cachedState struct {
-	alarms  atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
-	leases  leases
-	written atomic.Int64 // see Store.Written
-	auth    *Auth        // as the current command sees it; readers use the published state
-	tokens  Tokens
+	alarms    atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
+	leases    leases
+	written   atomic.Int64   // see Store.Written
+	auth      *Auth          // as the current command sees it; readers use the published state
+	migration *record.Record // likewise
+	tokens    Tokens
 }
 
 // setUnversioned writes a record, visible to the commands that follow. value must

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/migration"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -27,6 +28,8 @@ func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 		switch {
 		case a.GetAlarm() == pb.AlarmType_NOSPACE:
 			key = "alarm_nospace"
+		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == migration.AlarmMember:
+			key = "migrated_away"
 		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == 0:
 			key = "alarm_corrupt:unknown"
 		case a.GetAlarm() == pb.AlarmType_CORRUPT:

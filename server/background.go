@@ -16,6 +16,7 @@ import (
 func (s *Server) startBackground() {
 	s.leases.Start()
 	s.group.Go(s.awaitReady)
+	s.group.Go(func() { s.migrator.Run(s.background) })
 	var alarms []*pb.AlarmMember
 	s.group.Go(func() { s.every(time.Second, func() { alarms = s.logAlarms(alarms) }) })
 	if s.quota != nil {
@@ -28,7 +29,10 @@ func (s *Server) startBackground() {
 		})
 	}
 	if keep := s.cfg.AutoCompaction; keep != (AutoCompaction{}) {
-		c := compaction.Compactor{Period: keep.Period, Revisions: keep.Revisions, Node: s.node, Store: s.store, Timeout: s.cfg.RequestTimeout, Log: s.log}
+		c := compaction.Compactor{
+			Period: keep.Period, Revisions: keep.Revisions,
+			Node: idleWhileMigrating{s.node, s.store}, Store: s.store, Timeout: s.cfg.RequestTimeout, Log: s.log,
+		}
 		s.group.Go(func() { c.Run(s.background) })
 	}
 	if check := s.cfg.CorruptCheck; check != (CorruptCheck{}) {

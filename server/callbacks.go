@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/lessor"
+	"github.com/musterhq/muster/internal/migration"
 	"github.com/musterhq/muster/server/internal/hashcheck"
 	"github.com/musterhq/muster/server/internal/metrics"
 )
@@ -70,11 +71,15 @@ func (c *callbacks) answer(ctx context.Context, _ cluster.NodeID, req []byte) ([
 			err = fmt.Errorf("%w: %w", muster.ErrRefused, err)
 		}
 		return out, err
-	case lessor.RequestType:
-		if s := c.server.Load(); s != nil {
-			return s.leases.Answer(ctx, req[1:])
+	case lessor.RequestType, migration.RequestType:
+		s := c.server.Load()
+		if s == nil {
+			return nil, fmt.Errorf("%w: the server is starting", muster.ErrRefused)
 		}
-		return nil, fmt.Errorf("%w: the server is starting", muster.ErrRefused)
+		if req[0] == migration.RequestType {
+			return s.migrator.Respond()
+		}
+		return s.leases.Answer(ctx, req[1:])
 	}
 	return nil, fmt.Errorf("%w: this release does not know this type of request", muster.ErrRefused)
 }

@@ -104,6 +104,9 @@ func (s *Server) checkRead(ctx context.Context, serializable bool) error {
 		return errors.New("not a member of a cluster yet" + s.firstReason())
 	}
 	if !serializable {
+		if s.store.Migration().Incomplete() {
+			return errors.New("the migration has not copied all data of etcd yet")
+		}
 		if st.Leader == 0 {
 			return errors.New("RAFT NO LEADER" + s.firstReason())
 		}

@@ -150,6 +150,10 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	mux.HandleFunc("POST /v1/leave", s.admin(s.leave))
 	mux.HandleFunc("POST /v1/transfer", s.admin(s.transfer))
 	mux.HandleFunc("POST /v1/abandon-genesis", s.admin(s.abandonGenesis))
+	mux.HandleFunc("GET /v1/migration", s.admin(s.migrationStatus))
+	mux.HandleFunc("POST /v1/migration", s.admin(s.startMigration))
+	mux.HandleFunc("POST /v1/migration/finish", s.admin(s.finishMigration))
+	mux.HandleFunc("POST /v1/migration/abort", s.admin(s.abortMigration))
 	return s.rootOnly(mux)
 }
 

@@ -9,25 +9,26 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// instrumentedNode counts proposals and reads. Its reasons include the alarms, which
-// are in the store and so unknown to the node.
+// instrumentedNode counts proposals and reads. Its reasons include the alarms and a
+// migration, which are in the store and so unknown to the node.
 type instrumentedNode struct {
 	member
-	alarms  func() []*pb.AlarmMember
+	store   *kv.Store
 	metrics *metrics.Metrics
 }
 
 // Why implements member.
 func (n instrumentedNode) Why() []event.Reason {
 	out := n.member.Why()
-	if alarms := n.alarms(); len(alarms) > 0 {
+	if alarms := n.store.Alarms(); len(alarms) > 0 {
 		out = append(out[:len(out):len(out)], WhyAlarms(n.Status(), alarms)...)
 	}
-	return out
+	return append(out[:len(out):len(out)], whyMigration(n.store.Migration())...)
 }
 
 // Propose implements member.
@@ -49,14 +50,14 @@ func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 
 // instrumentedStore measures reads.
 type instrumentedStore struct {
-	store
+	*kv.Store
 	metrics *metrics.Metrics
 }
 
-// Range implements store.
+// Range implements etcdapi.Store.
 func (s instrumentedStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	start := time.Now()
-	resp, err := s.store.Range(ctx, r)
+	resp, err := s.Store.Range(ctx, r)
 	s.metrics.Ranges.Observe(time.Since(start), err)
 	return resp, err
 }

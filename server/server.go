@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/lessor"
+	"github.com/musterhq/muster/internal/migration"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
@@ -25,7 +26,6 @@ import (
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/middleware"
 	"github.com/musterhq/muster/server/internal/quota"
-	"github.com/musterhq/muster/statemachine"
 )
 
 // member is the part of a *muster.Node that a server uses.
@@ -50,20 +50,7 @@ type member interface {
 	Traffic() []cluster.Traffic
 }
 
-// store is the part of a *kv.Store that a server uses.
-type store interface {
-	etcdapi.Store
-	lessor.Store
-	quota.Store
-	Counts() kv.Counts
-	Size() (total, used int64)
-}
-
-var (
-	_ member               = (*muster.Node)(nil)
-	_ store                = (*kv.Store)(nil)
-	_ statemachine.Machine = (*kv.Store)(nil)
-)
+var _ member = (*muster.Node)(nil)
 
 // Server is a running member and its client port. Its methods are safe for
 // concurrent use.
@@ -71,11 +58,12 @@ type Server struct {
 	cfg       Config
 	log       *slog.Logger
 	node      member
-	store     store
+	store     *kv.Store
 	callbacks *callbacks
 	metrics   *metrics.Metrics
 	quota     *quota.Quota // nil: none
 	leases    *lessor.Keeper
+	migrator  *migration.Migrator
 	advertise string // the first address for clients
 
 	ports     []net.Listener // for clients
@@ -158,10 +146,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 }
 
 // newServer returns a server that isn't running yet.
-func newServer(cfg Config, node member, store store, cb *callbacks, auth etcdapi.Authentication) *Server {
+func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etcdapi.Authentication) *Server {
 	s := &Server{
 		cfg: cfg, log: cfg.Node.Logger, store: store, callbacks: cb, metrics: cb.metrics,
-		node:      instrumentedNode{node, store.Alarms, cb.metrics},
+		node:      instrumentedNode{node, store, cb.metrics},
 		inProcess: gateway.NewInProcess(), peerTimeout: time.Second,
 		done: make(chan struct{}), begun: make(chan struct{}),
 	}
@@ -170,13 +158,14 @@ func newServer(cfg Config, node member, store store, cb *callbacks, auth etcdapi
 	}
 	s.background, s.endBackground = context.WithCancel(context.Background())
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
+	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log}
 	s.leases = lessor.NewKeeper(lessor.Config{
-		Node: s.node, Store: store, NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
+		Node: idleWhileMigrating{s.node, store}, Store: store, NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
 	})
 	api := etcdapi.Config{
 		Node: s.node, Store: instrumentedStore{store, s.metrics}, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
-		Auth: auth, Leases: s.leases, MinLeaseTTL: cfg.minLeaseTTL(),
+		Auth: auth, Leases: migratingLeases{s.leases, store}, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,

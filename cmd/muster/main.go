@@ -94,7 +94,7 @@ find each other, form a cluster, and replace members that fail.
 		{"Change the cluster:", []*cobra.Command{
 			a.leaveCommand(), a.pauseCommand(), a.policyCommand(), a.promoteCommand(), a.removeCommand(), a.resumeCommand(), a.transferCommand(),
 		}},
-		{"Backup and recovery:", []*cobra.Command{a.abandonCommand(), a.recoverCommand(), a.restoreCommand(), a.snapshotCommand()}},
+		{"Backup, recovery and migration:", []*cobra.Command{a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), a.restoreCommand(), a.snapshotCommand()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, c := range group.commands {

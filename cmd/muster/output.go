@@ -77,7 +77,12 @@ type session struct {
 // clientCommand gives cmd the flags of a client, and makes it call run with a client. The
 // context ends after --timeout.
 func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s *session, args []string) error) *cobra.Command {
-	s := &session{client.New(cmd.Flags()), a.newOutput(cmd.Flags())}
+	return a.commandWith(client.New(cmd.Flags()), cmd, run)
+}
+
+// commandWith is clientCommand for a client whose flags are already registered.
+func (a *app) commandWith(c *client.Client, cmd *cobra.Command, run func(context.Context, *session, []string) error) *cobra.Command {
+	s := &session{c, a.newOutput(cmd.Flags())}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := s.Complete(cmd.Flags(), a.env, a.in, a.err); err != nil {
 			return err

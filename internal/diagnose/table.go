@@ -270,6 +270,16 @@ var table = []struct {
 			"compare them with `etcdctl endpoint hashkv --cluster`, keep one or `muster restore` a snapshot, then run `etcdctl alarm disarm`"},
 		{"alarm_unknown", "an alarm that this release doesn't know is raised for {member}: {alarm}", "run the release that raised it"},
 	}},
+	{"Migration", []row{
+		{"migrating", "no member takes writes: the cluster follows etcd at {endpoints}",
+			"check with `muster migrate status`, then run `muster migrate finish`"},
+		{"migrating:copying", "no member serves reads or writes: the cluster is copying the data of etcd at {endpoints}",
+			"`muster migrate status` shows the progress"},
+		{"migration_aborted", "no member takes writes: the migration from etcd was aborted, and this copy is no longer updated",
+			"continue with `muster migrate --from {endpoints}`, or start all members with empty data directories"},
+		{"migrated_away", "no member takes writes: a migration to another cluster has stopped them (alarm CORRUPT)",
+			"point the clients at the other cluster; to use this one instead, run `etcdctl alarm disarm`"},
+	}},
 	{"Refused connections", []row{
 		{"peer_refuses", "{node} refuses this node: {cause}", "{fix the cause}"},
 		{"peer_refused", "this node refuses {node}: {cause}", "{fix the cause}"},

@@ -7,6 +7,7 @@
 //   - clients: the packages beside etcd's client, and its recipes.
 //   - ctl: etcdctl's commands, and what they print.
 //   - flags: etcd's flags, by its own help.
+//   - migration: snapshots and live moves between etcd and muster.
 //   - robustness: histories with killed members, judged by the validators of
 //     etcd's own robustness tests.
 //

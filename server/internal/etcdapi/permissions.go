@@ -101,11 +101,15 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 }
 
 // admit returns an error if the caller may not call the method, or if this member
-// has not caught up far enough to check that.
+// has not caught up far enough to check that, or if a migration has not copied the
+// data yet.
 func (s *Server) admit(ctx context.Context, method string, req any) error {
 	rule := ruleOf(method, req)
 	if err := s.catchUp(ctx, rule.freshness); err != nil {
 		return s.toGRPC(err)
+	}
+	if rule.freshness != anyState && s.cfg.Store.Migration().Incomplete() {
+		return kv.ErrMigrationIncomplete
 	}
 	if !s.cfg.Store.Auth().Enabled() {
 		return nil

@@ -18,6 +18,9 @@ func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.A
 			return s.toGRPC(err)
 		}
 	}
+	if s.cfg.Store.Migration().Incomplete() { // the read index may have brought its start
+		return kv.ErrMigrationIncomplete
+	}
 	c, err := s.caller(ctx)
 	if err != nil {
 		return s.toGRPC(err)

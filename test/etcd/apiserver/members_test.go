@@ -24,11 +24,16 @@ type members struct {
 }
 
 func startMembers(t *testing.T) *members {
-	ms := &members{t: t, ca: newAuthority(t, "etcd-ca")}
-	program := []string{*etcd}
-	if *etcd == "" {
-		program = []string{buildMuster(t), "serve", "--etcd-flags"}
+	ca := newAuthority(t, "etcd-ca")
+	if *etcd != "" {
+		return startProgram(t, ca, *etcd)
 	}
+	return startProgram(t, ca, buildMuster(t), "serve", "--etcd-flags")
+}
+
+// startProgram starts three members of a program that takes etcd's flags.
+func startProgram(t *testing.T, ca *authority, program ...string) *members {
+	ms := &members{t: t, ca: ca}
 	ports := addrs(t, 9)
 	var list []string
 	for i, name := range []string{"cp1", "cp2", "cp3"} {
@@ -53,12 +58,15 @@ func startMembers(t *testing.T) *members {
 	return ms
 }
 
-func buildMuster(t *testing.T) string {
-	out := filepath.Join(t.TempDir(), "muster")
-	cmd := exec.Command("go", "build", "-trimpath", "-o", out, "./cmd/muster")
-	cmd.Dir = "../../.."
+func buildMuster(t *testing.T) string { return build(t, "../../..", "./cmd/muster") }
+
+// build builds a package of the module in dir, and returns the path of the program.
+func build(t *testing.T, dir, pkg string) string {
+	out := filepath.Join(t.TempDir(), "server")
+	cmd := exec.Command("go", "build", "-o", out, pkg)
+	cmd.Dir = dir
 	if text, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build muster: %v\n%s", err, text)
+		t.Fatalf("build %s: %v\n%s", pkg, err, text)
 	}
 	return out
 }

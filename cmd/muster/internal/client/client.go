@@ -34,6 +34,9 @@ type Client struct {
 	// Endpoints are the members' client addresses. They are tried in order. Once a
 	// request has reached a member, only that member's address is left.
 	Endpoints []string
+	// ExplicitTLS means that only endpoints with https:// use TLS. Otherwise a flag for
+	// certificates turns it on, too.
+	ExplicitTLS bool
 
 	timeout        time.Duration
 	certificates   certificates
@@ -46,6 +49,7 @@ func New(flags *pflag.FlagSet) *Client {
 	c := &Client{}
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"}, "client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
 	flags.StringVar(&c.user, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
+	flags.StringVar(&c.password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
 	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response")
 	c.certificates.register(flags)
 	return c
@@ -57,28 +61,37 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if err := config.LoadClient(flags, env); err != nil {
 		return exit.Usagef("%w", err)
 	}
-	c.Endpoints = address.List(strings.Join(c.Endpoints, ","))
-	if len(c.Endpoints) == 0 {
-		return exit.Usagef("no endpoint is given; set --endpoint or MUSTER_ENDPOINT to the host:port of a member")
-	}
-	for i, e := range c.Endpoints {
-		addr, err := address.Parse(e)
-		if err != nil {
-			return exit.Usagef("endpoint %q %v; correct --endpoint or MUSTER_ENDPOINT", e, err)
-		}
-		c.Endpoints[i] = addr.Lower().String()
-		if addr.Scheme == "https" || addr.Scheme == "" && c.certificates.given() {
-			c.Endpoints[i] = "https://" + c.Endpoints[i]
-		}
+	var err error
+	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint or MUSTER_ENDPOINT", c.certificates.given() && !c.ExplicitTLS); err != nil {
+		return err
 	}
 	if c.timeout <= 0 {
 		return exit.Usagef("--timeout %v: must be greater than zero", c.timeout)
 	}
-	var err error
 	if c.tls, err = c.certificates.config(); err != nil {
 		return err
 	}
 	return c.login(in, prompt)
+}
+
+// parseEndpoints returns each endpoint as host:port or https://host:port. secure says
+// whether those without a scheme use TLS. setting names their flag in errors.
+func parseEndpoints(list []string, setting string, secure bool) ([]string, error) {
+	endpoints := address.List(strings.Join(list, ","))
+	if len(endpoints) == 0 {
+		return nil, exit.Usagef("no endpoint is given; set %s to the host:port of a member", setting)
+	}
+	for i, e := range endpoints {
+		addr, err := address.Parse(e)
+		if err != nil {
+			return nil, exit.Usagef("endpoint %q %v; correct %s", e, err, setting)
+		}
+		endpoints[i] = addr.Lower().String()
+		if addr.Scheme == "https" || addr.Scheme == "" && secure {
+			endpoints[i] = "https://" + endpoints[i]
+		}
+	}
+	return endpoints, nil
 }
 
 // Timeout returns a context that ends after --timeout.

@@ -29,6 +29,9 @@ import (
 // login splits the flag --user into name and password. It asks for a missing password if
 // in is a terminal.
 func (c *Client) login(in io.Reader, prompt io.Writer) error {
+	if c.password != "" { // as in etcdctl, the name may then contain a colon
+		return nil
+	}
 	var complete bool
 	c.user, c.password, complete = strings.Cut(c.user, ":")
 	if complete || c.user == "" {

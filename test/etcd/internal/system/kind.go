@@ -10,12 +10,13 @@ import "slices"
 
 // Kind is a kind of server.
 type Kind struct {
-	Name   string
-	module string // directory of the module to build it in, from the repository's root
-	pkg    string // its main package
-	args   func(self *Member) []string
-	tls    *Files
-	flags  []string // behind all others
+	Name    string
+	module  string // directory of the module to build it in, from the repository's root
+	pkg     string // its main package
+	args    func(self *Member) []string
+	program string // path of a program to run instead of building one
+	tls     *Files
+	flags   []string // behind all others
 }
 
 // Files are the PEM files by which a server's client port speaks TLS, to
@@ -35,8 +36,19 @@ func (k Kind) With(flags ...string) Kind {
 	return k
 }
 
-// Build builds its program and returns the path.
-func (k Kind) Build() (string, error) { return Build(k.Name, k.module, k.pkg) }
+// Program returns the kind with a program that is already built, such as another release.
+func (k Kind) Program(path string) Kind {
+	k.program = path
+	return k
+}
+
+// Build builds the server and returns its path.
+func (k Kind) Build() (string, error) {
+	if k.program != "" {
+		return k.program, nil
+	}
+	return Build(k.Name, k.module, k.pkg)
+}
 
 // Etcd is built with exactly the dependencies of its release, and Muster from
 // the sources around this module.

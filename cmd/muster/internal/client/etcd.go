@@ -1,0 +1,68 @@
+package client
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/network/certs"
+)
+
+// Etcd holds the flags for the etcd of a migration. The certificates and the user of the
+// Client are their defaults.
+type Etcd struct {
+	flag         string
+	endpoints    []string
+	certificates certificates
+	user         string
+}
+
+// NewEtcd registers the flags for an etcd. flag is the name of the flag for its endpoints.
+func NewEtcd(flags *pflag.FlagSet, flag string) *Etcd {
+	e := &Etcd{flag: flag}
+	flags.StringSliceVar(&e.endpoints, flag, nil, "client addresses of all members of etcd")
+	flags.StringVar(&e.certificates.ca, "etcd-cacert", "", "--cacert for etcd, if it differs from muster's")
+	flags.StringVar(&e.certificates.cert, "etcd-cert", "", "--cert for etcd, if it differs from muster's")
+	flags.StringVar(&e.certificates.key, "etcd-key", "", "--key for etcd, if it differs from muster's")
+	flags.StringVar(&e.user, "etcd-user", "", "NAME:PASSWORD for etcd, if they differ from those for muster")
+	return e
+}
+
+// Cluster returns how to connect to etcd.
+func (e *Etcd) Cluster(c *Client) (record.Cluster, error) {
+	other := *c
+	other.certificates.ca = cmp.Or(e.certificates.ca, c.certificates.ca)
+	if e.certificates.cert != "" || e.certificates.key != "" {
+		other.certificates.cert, other.certificates.key = e.certificates.cert, e.certificates.key
+	}
+	if e.user != "" {
+		other.user, other.password, _ = strings.Cut(e.user, ":")
+	}
+	var err error
+	if other.Endpoints, err = parseEndpoints(e.endpoints, "--"+e.flag, other.certificates.given()); err != nil {
+		return record.Cluster{}, err
+	}
+	if _, err := other.certificates.config(); err != nil {
+		return record.Cluster{}, err
+	}
+	return other.Cluster()
+}
+
+// Cluster returns the client's settings, with the content of its certificate files.
+func (c *Client) Cluster() (record.Cluster, error) {
+	out := record.Cluster{Endpoints: c.Endpoints}
+	out.User, out.Password, out.Insecure = c.user, c.password, c.certificates.insecure
+	for content, path := range map[*string]string{&out.CA: c.certificates.ca, &out.Cert: c.certificates.cert, &out.Key: c.certificates.key} {
+		if path != "" {
+			b, err := certs.ReadFile(path)
+			if err != nil {
+				return out, exit.Usagef("%w", err)
+			}
+			*content = string(b)
+		}
+	}
+	return out, nil
+}

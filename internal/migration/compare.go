@@ -1,0 +1,113 @@
+package migration
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
+)
+
+// errDiffers is wrapped by errors that name a difference between the two sides. They name
+// revisions and not keys, because everybody may read the status of a migration.
+var errDiffers = errors.New("etcd and muster differ")
+
+// rangeStreamer reads keys from muster; see kv.Store.RangeStream.
+type rangeStreamer interface {
+	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
+}
+
+// comparison compares keys with their values, revisions, versions and leases. It does not
+// use etcd's HashKV, which reads all data each time, also while writes are stopped.
+type comparison struct {
+	muster   rangeStreamer
+	etcd     *remote
+	revision func() int64 // returns the newest revision that both sides have
+	equalAt  int64        // revision at which both had the same keys; 0: not known
+}
+
+// advance compares both sides at their newest common revision, and sets equalAt to it.
+func (c *comparison) advance(ctx context.Context) error {
+	since := c.equalAt
+	if since == 0 {
+		since = c.revision()
+		if err := c.compareAll(ctx); err != nil {
+			return err
+		}
+	}
+	if revision := c.revision(); revision != c.equalAt {
+		if err := c.compareChanged(ctx, since, revision); err != nil {
+			return err
+		}
+		c.equalAt = revision
+	}
+	return nil
+}
+
+// compareAll compares each key of muster once. If the revision is compacted meanwhile, it
+// continues at a newer one.
+func (c *comparison) compareAll(ctx context.Context) error {
+	for from := allKeys; ; {
+		revision := c.revision()
+		err := c.muster.RangeStream(ctx, &pb.RangeRequest{Key: from, RangeEnd: allKeys, Revision: revision}, stepBytes, func(part *pb.RangeResponse) error {
+			if len(part.Kvs) == 0 {
+				return nil
+			}
+			// etcd visits every key of a range, whatever the limit, so the range must be exact.
+			end := keyAfter(part.Kvs[len(part.Kvs)-1].Key)
+			err := c.compareRange(ctx, from, end, revision, part.Kvs)
+			if err == nil {
+				from = end
+			}
+			return err
+		})
+		if !errors.Is(err, rpctypes.ErrGRPCCompacted) || c.revision() == revision {
+			return err
+		}
+	}
+}
+
+// compareChanged compares the keys that muster has changed after since, and the number of
+// all keys.
+func (c *comparison) compareChanged(ctx context.Context, since, revision int64) error {
+	theirs, err := c.etcd.Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, Revision: revision, CountOnly: true})
+	if err != nil {
+		return err
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrency)
+	changed := &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, Revision: revision, MinModRevision: since + 1}
+	err = c.muster.RangeStream(ctx, changed, stepBytes, func(part *pb.RangeResponse) error {
+		for i, kv := range part.Kvs {
+			group.Go(func() error { return c.compareRange(ctx, kv.Key, nil, revision, part.Kvs[i:i+1]) })
+		}
+		if part.Header != nil && part.Count != theirs.Count {
+			return fmt.Errorf("%w at revision %d: etcd has %d keys, and muster has %d", errDiffers, revision, theirs.Count, part.Count)
+		}
+		return nil
+	})
+	return cmp.Or(group.Wait(), err)
+}
+
+// compareRange checks that a range of etcd starts with the keys that muster has there.
+func (c *comparison) compareRange(ctx context.Context, from, end []byte, revision int64, ours []*mvccpb.KeyValue) error {
+	theirs, err := c.etcd.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: int64(len(ours)), Serializable: true})
+	if err != nil {
+		return err
+	}
+	for i, kv := range ours {
+		if i >= len(theirs.Kvs) || !proto.Equal(kv, theirs.Kvs[i]) {
+			return fmt.Errorf("%w at revision %d, at or before the key that muster wrote in revision %d", errDiffers, revision, kv.ModRevision)
+		}
+	}
+	return nil
+}
+
+// keyAfter returns the lowest key that is greater than key.
+func keyAfter(key []byte) []byte { return append(bytes.Clone(key), 0) }

@@ -1,0 +1,102 @@
+package migration
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/migration/record"
+)
+
+// Defaults for record.Switch.
+const (
+	DefaultQuiet      = 3 * time.Second
+	DefaultLeaseGrace = 30 * time.Second
+	DefaultTimeout    = 2 * time.Minute
+)
+
+func refusedf(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", muster.ErrRefused, fmt.Sprintf(format, args...))
+}
+
+var errNotStarted = refusedf("no migration is running; `muster migrate --from ENDPOINTS` starts one")
+
+// Start makes an empty cluster follow the source. It also continues an aborted migration,
+// and replaces the endpoints and credentials of a running one.
+func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
+	if len(source.Endpoints) == 0 {
+		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)
+	}
+	r, err := m.latest(ctx)
+	if err != nil {
+		return err
+	}
+	if r.ReadOnly() {
+		source.ID = r.Source.ID
+	} else if err := m.checkNewCluster(ctx); err != nil {
+		return err
+	}
+	remote, err := connect(ctx, source, 0)
+	if err != nil {
+		return refusedf("%v", err)
+	}
+	defer remote.close()
+	if remote.cluster.ID == m.Node.Status().ClusterID.Uint64() {
+		return refusedf("--from names this cluster itself; it must name etcd, and --endpoint must name muster")
+	}
+	if _, err := pb.NewAuthClient(remote.conn).RoleList(ctx, &pb.AuthRoleListRequest{}); errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+		return refusedf("can't take a snapshot of etcd: %v", errNeedsRoot)
+	}
+	next := record.Control{Phase: record.Following, Source: remote.cluster, Stopped: r.ReadOnly() && r.Stopped}
+	return m.propose(ctx, r, record.Step{Control: &next, Compared: new(int64)})
+}
+
+// checkNewCluster returns an error unless the store is empty and all members can apply the
+// steps of a migration.
+func (m *Migrator) checkNewCluster(ctx context.Context) error {
+	if m.revision() > 1 || len(m.Store.Leases()) > 0 {
+		return refusedf("this cluster already has keys or leases, or has had some; a migration needs a new cluster")
+	}
+	for _, member := range m.Node.Status().Members {
+		if _, err := m.Node.Ask(ctx, member.ID, []byte{RequestType}); err != nil {
+			return refusedf("all members must run, and with a release that supports migrations, but %s does not: %v", member.Name, err)
+		}
+	}
+	return nil
+}
+
+// Finish tells the leader to finish the migration. [Migrator.Status] shows the result.
+func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
+	r, err := m.latest(ctx)
+	switch {
+	case err != nil, r.Phase == record.Finished:
+		return err
+	case r.Phase == "", r.Phase == record.Aborted:
+		return errNotStarted
+	}
+	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
+	// If an earlier attempt has stopped the writes, they must stay stopped.
+	options.StopWrites = options.StopWrites || r.Stopped
+	next := record.Control{Phase: record.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
+	return m.propose(ctx, r, record.Step{Control: &next})
+}
+
+// Abort stops following the source. The cluster keeps its copy and stays read-only.
+func (m *Migrator) Abort(ctx context.Context) error {
+	r, err := m.latest(ctx)
+	switch {
+	case err != nil, r.Phase == record.Aborted:
+		return err
+	case r.Phase == "":
+		return errNotStarted
+	case r.Phase == record.Finished:
+		return refusedf("the migration is finished, and this cluster takes writes; `muster migrate back` returns to etcd")
+	}
+	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: record.Aborted, Source: r.Source, Stopped: r.Stopped}})
+}

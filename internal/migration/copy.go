@@ -1,0 +1,97 @@
+package migration
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
+)
+
+// withSnapshot calls use with a new snapshot of the source, and deletes it afterwards.
+func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) error) error {
+	dir, err := s.Store.MkdirTemp()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	path := filepath.Join(dir, "db")
+	_, err = etcdsnap.Download(ctx, s.source.conn, path, func(step string, percent int) {
+		s.report(fmt.Sprintf("%s a snapshot of etcd: %d %%", step, percent))
+	})
+	if err == nil {
+		err = etcdsnap.Verify(path)
+	}
+	if err != nil {
+		return fmt.Errorf("take a snapshot of etcd: %w", err)
+	}
+	f, err := etcdsnap.Open(path)
+	if err != nil {
+		return err
+	}
+	defer s.report("")
+	return use(f)
+}
+
+// copySnapshot stores the changes of a snapshot that the store does not have yet. They
+// become visible together, in the last step.
+func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
+	w := s.newWriter()
+	if f.Revision < max(w.last.Revision, s.revision()) {
+		return fmt.Errorf("%w: the snapshot of etcd ends at revision %d, and muster has later ones", errDiffers, f.Revision)
+	}
+	s.Log.Info("the migration copies a snapshot", "revision", f.Revision, "bytes", f.Size, "after_revision", w.last.Revision)
+	if next := max(w.last.Revision, s.revision()+1); next <= f.Compacted {
+		if err := w.copyThrough(ctx, f, next); err != nil {
+			return err
+		}
+		if err := w.deleteMissing(ctx, f, next); err != nil {
+			return err
+		}
+	}
+	if err := w.copyThrough(ctx, f, f.Revision); err != nil {
+		return err
+	}
+	if err := s.applyLeases(ctx, f.Leases, nil); err != nil {
+		return err
+	}
+	return s.apply(ctx, record.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)})
+}
+
+// copyThrough stores the file's changes up to and including a revision.
+func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int64) error {
+	for {
+		changes, err := f.Changes(w.last, 8*stepBytes)
+		changes = slices.DeleteFunc(changes, func(c etcdsnap.Change) bool { return c.ModRevision > revision })
+		if err != nil || len(changes) == 0 {
+			return err
+		}
+		if err := w.write(ctx, changes, 0); err != nil {
+			return err
+		}
+		w.report(fmt.Sprintf("copying the snapshot: revision %d of %d", w.last.Revision, f.Revision))
+	}
+}
+
+// deleteMissing deletes the keys whose newest version here is not in the file. The source
+// has replaced or deleted them, and its compaction may have removed the delete. The deletes
+// get the given revision, which is compacted before it becomes visible.
+func (w *writer) deleteMissing(ctx context.Context, f *etcdsnap.File, revision int64) error {
+	return w.Store.MigratedKeys(func(puts []etcdsnap.Change) error {
+		missing, err := f.Missing(puts)
+		if err != nil {
+			return err
+		}
+		at := w.last
+		for i, c := range missing {
+			at = at.Next(revision)
+			missing[i] = etcdsnap.Change{KeyValue: &mvccpb.KeyValue{Key: c.Key, ModRevision: revision}, Sub: at.Sub}
+		}
+		return w.write(ctx, missing, 0)
+	})
+}

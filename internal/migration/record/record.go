@@ -1,0 +1,137 @@
+// Package record defines the replicated state of a migration from etcd, and the steps
+// that change it. Package migration proposes the steps, and package kv applies them.
+//
+// Records and steps are stored as JSON: never rename a field.
+package record
+
+import (
+	"encoding/json"
+	"errors"
+	"math"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
+)
+
+// Phase is the phase of a migration. It is empty if there never was one.
+type Phase string
+
+// The phases. A migration that can't be finished returns to Following, and so does an
+// aborted one that is started again.
+const (
+	Following Phase = "following"
+	Finishing Phase = "finishing"
+	Finished  Phase = "finished"
+	Aborted   Phase = "aborted"
+)
+
+// Record is the state of a migration.
+type Record struct {
+	Control
+	Seq      uint64            `json:"seq"`      // number of changes of Control
+	Last     etcdsnap.Position `json:"last"`     // of the last stored change, which may not be visible yet
+	Copied   bool              `json:"copied"`   // the first snapshot is complete
+	Compared int64             `json:"compared"` // revision at which both sides had the same keys; 0: none
+}
+
+// ReadOnly reports whether clients' writes are refused.
+func (r *Record) ReadOnly() bool { return r.Phase != "" && r.Phase != Finished }
+
+// Incomplete reports whether clients' reads are refused, too.
+func (r *Record) Incomplete() bool { return r.ReadOnly() && !r.Copied }
+
+// Control is the part of a Record that says what the leader has to do.
+type Control struct {
+	Phase   Phase   `json:"phase"`
+	Source  Cluster `json:"source"`
+	Switch  Switch  `json:"switch"`            // options of the phase Finishing
+	Stopped bool    `json:"stopped,omitempty"` // the migration may have stopped the writes of the source
+	Failure string  `json:"failure,omitempty"` // why the last attempt to finish failed
+}
+
+// Cluster says how to connect to a cluster that speaks the etcd API.
+type Cluster struct {
+	Endpoints []string `json:"endpoints"`    // host:port, or https://host:port
+	ID        uint64   `json:"id,omitempty"` // the cluster ID that responses must have; 0: any
+	Credentials
+}
+
+// Credentials hold the content of files, so that members need no copies of them.
+type Credentials struct {
+	CA       string `json:"cacert,omitempty"` // PEM
+	Cert     string `json:"cert,omitempty"`   // PEM
+	Key      string `json:"key,omitempty"`    // PEM
+	Insecure bool   `json:"insecure,omitempty"`
+	User     string `json:"user,omitempty"`
+	Password string `json:"password,omitempty"`
+}
+
+// Switch holds the options for the end of a migration.
+type Switch struct {
+	StopWrites bool          `json:"stop_writes"`    // stop the source's writes, instead of waiting for their end
+	Quiet      time.Duration `json:"quiet_ns"`       // writes have ended if there was none for this long
+	LeaseGrace time.Duration `json:"lease_grace_ns"` // minimum time that each lease has left after the switch
+	Timeout    time.Duration `json:"timeout_ns"`
+}
+
+// Step is one command of a migration. Fields with their zero value change nothing.
+//
+// A step is refused unless Seq is that of the record. If it has Changes or a Revision,
+// After must also be the record's Last. So a step of a former leader, or one that is
+// proposed twice, does no harm.
+type Step struct {
+	Seq     uint64   `json:"seq"`
+	Control *Control `json:"control,omitempty"`
+
+	After    etcdsnap.Position `json:"after"`
+	Changes  []etcdsnap.Change `json:"-"`
+	Revision int64             `json:"revision,omitempty"` // makes the changes up to this revision visible
+
+	Compacted int64            `json:"compacted,omitempty"`
+	Leases    []etcdsnap.Lease `json:"leases,omitempty"`
+	Revoked   []int64          `json:"revoked,omitempty"` // leases to remove; Changes delete their keys
+	Auth      *etcdsnap.Auth   `json:"auth,omitempty"`
+	Compared  *int64           `json:"compared,omitempty"`
+}
+
+// Append appends the encoded step to dst: its JSON, and then the sub-revision and the
+// KeyValue of each change. Numbers and lengths are uvarints.
+func (s *Step) Append(dst []byte) ([]byte, error) {
+	header, err := json.Marshal(s)
+	if err != nil {
+		return nil, err
+	}
+	dst = protowire.AppendBytes(dst, header)
+	for _, c := range s.Changes {
+		dst = protowire.AppendVarint(protowire.AppendVarint(dst, uint64(c.Sub)), uint64(proto.Size(c.KeyValue)))
+		if dst, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(dst, c.KeyValue); err != nil {
+			return nil, err
+		}
+	}
+	return dst, nil
+}
+
+var errInvalid = errors.New("invalid step of a migration")
+
+// Decode decodes a step. It returns an error unless the changes are valid and in order.
+func Decode(b []byte) (*Step, error) {
+	s := &Step{}
+	header, n := protowire.ConsumeBytes(b)
+	if n < 0 || json.Unmarshal(header, s) != nil {
+		return nil, errInvalid
+	}
+	for b, last := b[n:], s.After; len(b) > 0; {
+		sub, n := protowire.ConsumeVarint(b)
+		encoded, m := protowire.ConsumeBytes(b[max(n, 0):])
+		c := etcdsnap.Change{KeyValue: &mvccpb.KeyValue{}, Sub: uint32(sub)}
+		if n < 0 || m < 0 || sub >= math.MaxUint32 || proto.Unmarshal(encoded, c.KeyValue) != nil || !c.Valid() || !last.Less(c.Position()) {
+			return nil, errInvalid
+		}
+		s.Changes, b, last = append(s.Changes, c), b[n+m:], c.Position()
+	}
+	return s, nil
+}

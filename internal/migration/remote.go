@@ -1,0 +1,280 @@
+package migration
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/migration/record"
+)
+
+const (
+	connectTimeout = 3 * time.Second
+	requestTimeout = 10 * time.Second
+	// concurrency is the number of small requests that are in flight at once.
+	concurrency = 32
+)
+
+// allKeys is both the key and the range end of a request for all keys.
+var allKeys = []byte{0}
+
+// remote is a connection to one member of another cluster. It does not use etcd's client,
+// which spreads requests over members and buffers watch events without a limit.
+type remote struct {
+	pb.KVClient
+	pb.LeaseClient
+	conn    *grpc.ClientConn
+	cluster record.Cluster
+
+	mu    sync.Mutex // held during a login
+	token string
+}
+
+// connect connects to the first endpoint that serves a linearizable read. It starts with
+// the endpoint of the given number, so that retries can prefer another member.
+func connect(ctx context.Context, c record.Cluster, first int) (*remote, error) {
+	var failures []string
+	for i := range c.Endpoints {
+		endpoint := c.Endpoints[(first+i)%len(c.Endpoints)]
+		r, err := connectTo(ctx, c, endpoint)
+		if err == nil {
+			return r, nil
+		}
+		failures = append(failures, endpoint+": "+status.Convert(err).Message())
+	}
+	slices.Sort(failures)
+	return nil, fmt.Errorf("can't read from %s", strings.Join(failures, "; "))
+}
+
+func connectTo(ctx context.Context, c record.Cluster, endpoint string) (*remote, error) {
+	security := insecure.NewCredentials()
+	addr, secure := strings.CutPrefix(endpoint, "https://")
+	if secure {
+		config, err := tlsConfig(c.Credentials)
+		if err != nil {
+			return nil, err
+		}
+		security = credentials.NewTLS(config)
+	}
+	r := &remote{cluster: c}
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithNoProxy(), grpc.WithTransportCredentials(security),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithUnaryInterceptor(r.interceptUnary), grpc.WithStreamInterceptor(r.interceptStream))
+	if err != nil {
+		return nil, err
+	}
+	r.conn, r.KVClient, r.LeaseClient = conn, pb.NewKVClient(conn), pb.NewLeaseClient(conn)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	var resp *pb.RangeResponse
+	if err = r.login(ctx, ""); err == nil {
+		resp, err = r.Range(ctx, &pb.RangeRequest{Key: allKeys, CountOnly: true})
+	}
+	if err != nil {
+		r.close()
+		if errors.Is(err, rpctypes.ErrGRPCUserEmpty) || errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+			err = errNeedsRoot
+		}
+		return nil, err
+	}
+	r.cluster.ID = resp.GetHeader().GetClusterId()
+	return r, nil
+}
+
+var errNeedsRoot = errors.New("authentication is enabled there; use --user to name a user with the role root")
+
+func tlsConfig(c record.Credentials) (*tls.Config, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: c.Insecure}
+	if c.CA != "" {
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(c.CA)) {
+			return nil, errors.New("the certificate of the authority is not in PEM format")
+		}
+	}
+	if c.Cert != "" {
+		pair, err := tls.X509KeyPair([]byte(c.Cert), []byte(c.Key))
+		if err != nil {
+			return nil, err
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config, nil
+}
+
+func (r *remote) close() { _ = r.conn.Close() }
+
+// login gets a new token, unless another goroutine has already replaced the refused one.
+func (r *remote) login(ctx context.Context, refused string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.cluster.User == "" || r.token != refused {
+		return nil
+	}
+	resp, err := pb.NewAuthClient(r.conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: r.cluster.User, Password: r.cluster.Password})
+	if err != nil && !errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
+		return err
+	}
+	r.token = resp.GetToken()
+	return nil
+}
+
+// outgoing adds the token to ctx, and asks the member to fail the request if it has no
+// leader.
+func (r *remote) outgoing(ctx context.Context) (_ context.Context, token string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.token != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, r.token)
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader), r.token
+}
+
+// interceptUnary sets a timeout, renews an expired token, and checks that the response
+// is from the right cluster.
+func (r *remote) interceptUnary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if method == pb.Auth_Authenticate_FullMethodName {
+		return invoke(ctx, method, req, resp, conn, opts...)
+	}
+	out, token := r.outgoing(ctx)
+	err := invoke(out, method, req, resp, conn, opts...)
+	if errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) || errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
+		if err = r.login(ctx, token); err == nil {
+			out, _ = r.outgoing(ctx)
+			err = invoke(out, method, req, resp, conn, opts...)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return r.checkCluster(resp.(interface{ GetHeader() *pb.ResponseHeader }).GetHeader())
+}
+
+func (r *remote) interceptStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	// This renews the token, and lets the member catch up with its leader.
+	if _, err := r.revision(ctx); err != nil {
+		return nil, err
+	}
+	ctx, _ = r.outgoing(ctx)
+	return open(ctx, desc, conn, method, opts...)
+}
+
+func (r *remote) checkCluster(h *pb.ResponseHeader) error {
+	if id := h.GetClusterId(); id != 0 && r.cluster.ID != 0 && id != r.cluster.ID {
+		return fmt.Errorf("the endpoint belongs to cluster %x, but the migration began with cluster %x", id, r.cluster.ID)
+	}
+	return nil
+}
+
+// revision returns the current revision of the cluster, by a linearizable read.
+func (r *remote) revision(ctx context.Context) (int64, error) {
+	resp, err := r.Range(ctx, &pb.RangeRequest{Key: allKeys, CountOnly: true})
+	return resp.GetHeader().GetRevision(), err
+}
+
+// leases returns the IDs of all leases.
+func (r *remote) leases(ctx context.Context) (map[int64]bool, error) {
+	if _, err := r.revision(ctx); err != nil { // the list itself is not linearizable
+		return nil, err
+	}
+	resp, err := r.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
+	ids := map[int64]bool{}
+	for _, l := range resp.GetLeases() {
+		ids[l.GetID()] = true
+	}
+	return ids, err
+}
+
+// RangeStream implements rangeStreamer for a remote muster.
+func (r *remote) RangeStream(ctx context.Context, req *pb.RangeRequest, _ int, send func(*pb.RangeResponse) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := r.KVClient.RangeStream(ctx, req)
+	for err == nil {
+		var part *pb.RangeStreamResponse
+		if part, err = stream.Recv(); err == nil {
+			err = send(part.GetRangeResponse())
+		}
+	}
+	if err == io.EOF {
+		return nil
+	}
+	return err
+}
+
+// errHistoryLost means that a watch can't deliver the next revision.
+var errHistoryLost = errors.New("the next revision is compacted or too large for a watch")
+
+// watch calls receive with the changes of each revision after the given one, in order,
+// until there is an error. The first change of a call has the sub-revision 0.
+func (r *remote) watch(ctx context.Context, after int64, receive func([]*mvccpb.KeyValue) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := pb.NewWatchClient(r.conn).Watch(ctx)
+	if err != nil {
+		return err
+	}
+	// Start one revision early: etcd before 3.5.16 omits the deletes of the revision at
+	// which it has compacted. Don't ask for fragments: etcd needs quadratic time to make them.
+	create := &pb.WatchCreateRequest{Key: allKeys, RangeEnd: allKeys, StartRevision: after}
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv returns the error
+	var changes []*mvccpb.KeyValue
+	for {
+		resp, err := stream.Recv()
+		switch {
+		case resp.GetCompactRevision() != 0, status.Code(err) == codes.ResourceExhausted:
+			return errHistoryLost
+		case err != nil:
+			return err
+		case resp.Canceled:
+			return fmt.Errorf("the watch was canceled: %s", resp.CancelReason)
+		}
+		for _, e := range resp.Events {
+			if e.GetKv().GetModRevision() > after {
+				changes = append(changes, e.Kv)
+			}
+		}
+		for len(changes) > 0 && !resp.Fragment { // muster sends fragments of large revisions
+			after++
+			n := 0
+			for n < len(changes) && changes[n].ModRevision == after {
+				n++
+			}
+			if n == 0 {
+				return errHistoryLost
+			}
+			if err := receive(changes[:n:n]); err != nil {
+				return err
+			}
+			changes = changes[n:]
+		}
+	}
+}
+
+// sleep waits for d, or returns the error of ctx.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

@@ -1,0 +1,153 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// During a migration, the store copies the history of an etcd and refuses the writes of
+// clients. A snapshot or a large revision takes many commands. Their versions are stored
+// above the current revision, where readers skip them as they skip partial batches, until
+// a command raises the revision.
+
+// EncodeMigration encodes a step of a migration as a command. It is for package server.
+func EncodeMigration(step *record.Step) ([]byte, error) { return step.Append([]byte{opMigration}) }
+
+// Migration returns the state of the migration from etcd. It is never nil, and must not
+// be modified. It is for package server.
+func (s *Store) Migration() *record.Record {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.live == nil {
+		return &record.Record{}
+	}
+	return s.live.state.Load().migration
+}
+
+// MigratedKeys calls visit with batches of all existing keys, including those that a
+// migration has not made visible yet. Only their keys and positions are set. It is for
+// package server.
+func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
+	return s.read(func(v *view) error {
+		var batch []etcdsnap.Change
+		err := v.scan(mvcc.Span{}, math.MaxInt64, func(c mvcc.Change) (_ bool, err error) {
+			batch = append(batch, etcdsnap.Change{KeyValue: &mvccpb.KeyValue{Key: bytes.Clone(c.Key), ModRevision: c.Main}, Sub: c.Sub})
+			if len(batch) == 1000 {
+				batch, err = nil, visit(batch)
+			}
+			return true, err
+		})
+		if err != nil {
+			return err
+		}
+		return visit(batch)
+	})
+}
+
+func migrationKey() []byte { return mvcc.MetaKey("migration") }
+
+func readMigration(db pebble.Reader) (*record.Record, error) {
+	r := &record.Record{}
+	stored, ok, err := readUnversioned(db, migrationKey())
+	if ok && json.Unmarshal(stored, r) != nil {
+		err = errors.New("damaged store: can't decode the state of the migration")
+	}
+	return r, err
+}
+
+// loadMigration reads the migration of a database that is being opened.
+func (a *applier) loadMigration(d *database) (err error) {
+	a.cached.migration, err = readMigration(d.db)
+	st := *d.state.Load()
+	st.migration = a.cached.migration
+	d.state.Store(&st)
+	return err
+}
+
+// checkMigration returns an error if a migration forbids the command. Alarms and logins
+// remain possible.
+func (a *applier) checkMigration(c *command) error {
+	if _, login := c.request.(*pb.InternalAuthenticateRequest); login || c.op == opAlarm || !a.cached.migration.ReadOnly() {
+		return nil
+	}
+	if a.cached.migration.Phase == record.Aborted {
+		return ErrMigrationAborted
+	}
+	return ErrMigrating
+}
+
+// errStaleStep refuses a step that was made for another state of the store.
+var errStaleStep = errors.New("the store or the migration has changed meanwhile; try again")
+
+// fits reports whether a step can be applied to the current state.
+func (a *applier) fits(step *record.Step) bool {
+	r := a.cached.migration
+	switch {
+	case step.Seq != r.Seq:
+		return false
+	case !r.ReadOnly() && (step.Control == nil || step.Control.Phase != record.Following || a.baseRevision > 1):
+		return false
+	case step.Control != nil && step.Control.Phase == record.Finished && (step.Revision == 0 || step.Revision < r.Last.Revision):
+		return false
+	case len(step.Changes) > 0 && (step.After != r.Last || step.Changes[0].ModRevision <= a.baseRevision):
+		return false
+	}
+	return step.Revision == 0 || step.After == r.Last && step.Revision >= a.baseRevision
+}
+
+// migrate applies a step of a migration.
+func (a *applier) migrate(step *record.Step) error {
+	if !a.fits(step) {
+		return errStaleStep
+	}
+	r := *a.cached.migration
+	if step.Control != nil {
+		r.Copied = r.Copied && r.ReadOnly()
+		r.Control, r.Seq = *step.Control, r.Seq+1
+	}
+	if err := a.importChanges(step.Changes); err != nil {
+		return err
+	}
+	if n := len(step.Changes); n > 0 {
+		r.Last = step.Changes[n-1].Position()
+	}
+	revision := cmp.Or(step.Revision, a.baseRevision)
+	if len(step.Changes) > 0 || revision != a.baseRevision {
+		a.spansCalls = a.spansCalls || step.After.Revision > a.baseRevision || r.Last.Revision != revision
+	}
+	a.baseRevision, r.Copied = revision, r.Copied || step.Revision != 0
+	if step.Compacted > 0 {
+		a.compacted = max(a.compacted, min(step.Compacted, revision))
+	}
+	a.importLeases(step.Leases)
+	for _, id := range step.Revoked {
+		a.removeLease(id)
+	}
+	if step.Auth != nil {
+		if err := a.importAuth(*step.Auth); err != nil {
+			return err
+		}
+	}
+	if step.Compared != nil {
+		r.Compared = *step.Compared
+	}
+	stored, err := json.Marshal(&r)
+	if err != nil {
+		return fmt.Errorf("encode the state of the migration: %w", err)
+	}
+	a.setUnversioned(migrationKey(), stored)
+	a.cached.migration = &r
+	return nil
+}
