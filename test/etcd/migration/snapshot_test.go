@@ -67,7 +67,7 @@ func TestEtcdRestoresMuster(t *testing.T) {
 	if got := get(etcd.client("root").HashKV(t.Context(), etcd.list(), 0))(t); got.Hash != hash.Hash {
 		t.Errorf("the restored etcd has the hash %d, want %d", got.Hash, hash.Hash)
 	}
-	if strings.Contains(run(t, utl, "help"), "hashkv") { // since etcd 3.6
+	if *etcdDir == "" { // etcdutl 3.5 has no hashkv, and that of 3.6 panics if a key has a lease
 		if out := run(t, utl, "hashkv", file); !strings.Contains(out, fmt.Sprint(hash.Hash)) {
 			t.Errorf("etcdutl hashkv: %s, want %d", out, hash.Hash)
 		}
