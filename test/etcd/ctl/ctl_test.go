@@ -133,8 +133,8 @@ var incidental = []struct {
 
 // A table is as wide as the IDs in it, of which one of sixteen is shorter.
 var (
-	rowOfTable = regexp.MustCompile(`(?m)^[+|].*$`)
-	width      = regexp.MustCompile(` +|--+`)
+	rowOfTable = regexp.MustCompile(`(?m)^[┌├└│].*$`)
+	width      = regexp.MustCompile(`([ ─])[ ─]*`)
 )
 
 func (s *subject) normal(text string) string {
@@ -145,15 +145,15 @@ func (s *subject) normal(text string) string {
 		text = i.is.ReplaceAllString(text, i.as)
 	}
 	return rowOfTable.ReplaceAllStringFunc(text, func(row string) string {
-		return width.ReplaceAllStringFunc(row, func(w string) string { return w[:1] })
+		return width.ReplaceAllString(row, "$1")
 	})
 }
 
 // However short its ID is by chance, what is printed of a member is the same.
 func TestShortIDs(t *testing.T) {
 	member := func(id string) string {
-		rule := "+" + strings.Repeat("-", len(id)+2) + "+---------+\n"
-		return id + ", started\n" + rule + fmt.Sprintf("| %-*s | STATUS  |\n", len(id), "ID") + rule + "| " + id + " | started |\n" + rule
+		rule := "├" + strings.Repeat("─", len(id)+2) + "┼─────────┤\n"
+		return id + ", started\n" + rule + fmt.Sprintf("│ %-*s │ STATUS  │\n", len(id), "ID") + rule + "│ " + id + " │ started │\n" + rule
 	}
 	s := &subject{named: map[string]string{"{dir}": "{dir}", "{member}": "{member}"}}
 	want := s.normal(member("8e9e05c52164694d"))
