@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	startTimeout = 30 * time.Second // until all members know one leader and take a put
+	startTimeout = 30 * time.Second // for electing a leader and a first put through each member
 	opTimeout    = 5 * time.Second
-	readyTimeout = 60 * time.Second // until a load has what it needs
+	readyTimeout = 60 * time.Second // for preparing a load
 )
 
 // withServers starts the members of a system with empty directories, calls f, and
@@ -62,7 +62,7 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	defer cancel()
 	j, err := l.start(ready, &rig{settings: s, conns: conns, value: randomValue(s.valueBytes)}, sample.Clients)
 	if err != nil {
-		return fmt.Errorf("get ready: %w", err)
+		return fmt.Errorf("prepare the load: %w", err)
 	}
 	if j.stop != nil {
 		defer j.stop()
@@ -77,7 +77,7 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	if err != nil {
 		return err
 	}
-	sample.Note = afterwards(ctx, probes, before)
+	sample.Note = leaderChange(ctx, probes, before)
 	return nil
 }
 
@@ -90,7 +90,7 @@ func (s settings) spread(all []*testproc.Member, leader int, sample *measure.Sam
 		}
 		return to
 	}
-	// At least one to each, also when a single client has to take them in turn.
+	// Connect to every member, even for a single client, which uses the connections in turn.
 	n := max(len(all), min(s.conns, sample.Clients))
 	to := make([]*testproc.Member, n)
 	for i := range to {

@@ -67,9 +67,9 @@ func leaderOf(ctx context.Context, probes []*clientv3.Client) (leadership, error
 	return l, nil
 }
 
-// afterwards returns why a measurement can't be compared with others, or "". The leader may
-// have changed, for example.
-func afterwards(ctx context.Context, probes []*clientv3.Client, before leadership) string {
+// leaderChange returns a note for the report if the leader changed during a measurement
+// or can't be determined, and "" otherwise.
+func leaderChange(ctx context.Context, probes []*clientv3.Client, before leadership) string {
 	after, err := leaderOf(ctx, probes)
 	switch {
 	case err != nil:

@@ -13,7 +13,7 @@ import (
 const (
 	leaseTTL  = 3600 // seconds; none expires during a run
 	keptAlive = 5000 // leases that are kept alive
-	granters  = 100  // that grant them
+	granters  = 100  // concurrent clients that grant the leases
 )
 
 func leases() []load {
@@ -46,9 +46,9 @@ func leases() []load {
 				return err
 			}}, nil
 		}),
-		of("put a key on a lease that is there", "puts", putsOnLease),
+		of("put a key on an existing lease", "puts", putsOnLease),
 		{
-			name: fmt.Sprintf("keep %d leases alive, one stream a client", keptAlive), unit: "keep-alives",
+			name: fmt.Sprintf("keep %d leases alive, one stream per client", keptAlive), unit: "keep-alives",
 			targets: []string{toLeader, toAll}, start: keepAlives,
 		},
 	}

@@ -45,7 +45,7 @@ type settings struct {
 	json             bool
 }
 
-// The two targets.
+// The values of the flag -to.
 const (
 	toLeader = "leader" // every connection goes to the leader
 	toAll    = "all"    // connections go to the members in turn
@@ -55,18 +55,18 @@ func parse(args []string) (settings, error) {
 	var s settings
 	var only, load, names, targets, clients, etcd, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
-	f.StringVar(&only, "only", "puts,reads,txn,watch,lease", "which `suites`")
-	f.StringVar(&load, "load", "", "of the suites only the loads whose names hold this `text`")
-	f.StringVar(&names, "systems", "etcd,muster", "which `systems`, in the order of the table")
-	f.StringVar(&targets, "to", toLeader+","+toAll, "whom the clients ask: leader (puts and keep-alives only), all")
+	f.StringVar(&only, "only", "puts,reads,txn,watch,lease", "`suites` to run, separated by commas")
+	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
+	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")
+	f.StringVar(&targets, "to", toLeader+","+toAll, "members that the clients connect to: leader (puts and keep-alives only), all")
 	f.StringVar(&clients, "clients", "1,100,1000", "`numbers` of concurrent clients")
 	f.IntVar(&s.conns, "conns", 12, "connections that the clients share, at most one per client and target member")
-	f.IntVar(&s.rounds, "rounds", 3, "how often each cell is measured; the table shows medians")
+	f.IntVar(&s.rounds, "rounds", 3, "how often to repeat each measurement; the table shows medians")
 	f.IntVar(&s.valueBytes, "bytes", 256, "size of a value")
-	f.IntVar(&s.keys, "keys", 1_000_000, "how many different keys are drawn from")
-	f.DurationVar(&s.warmUp, "warmup", 2*time.Second, "load before each measured window")
-	f.DurationVar(&s.duration, "duration", 5*time.Second, "length of a measured window")
-	f.DurationVar(&s.limit, "timeout", time.Hour, "end of the whole run, whatever is left to do")
+	f.IntVar(&s.keys, "keys", 1_000_000, "number of different keys that the puts choose from")
+	f.DurationVar(&s.warmUp, "warmup", 2*time.Second, "duration of the warm-up before each measurement")
+	f.DurationVar(&s.duration, "duration", 5*time.Second, "duration of one measurement")
+	f.DurationVar(&s.limit, "timeout", time.Hour, "time limit for the whole run")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
 	f.StringVar(&etcd, "etcd", "", "`program` to run as etcd (default: built from the pinned module)")
 	f.StringVar(&muster, "muster", "", "`program` to run as muster (default: built from this tree)")
@@ -78,7 +78,7 @@ func parse(args []string) (settings, error) {
 	if s.suites, err = suitesOf(only); err != nil {
 		return s, err
 	}
-	if s.suites = holding(s.suites, load); len(s.suites) == 0 {
+	if s.suites = filterLoads(s.suites, load); len(s.suites) == 0 {
 		return s, fmt.Errorf("-load: no load of %s has %q in its name", only, load)
 	}
 	s.systems, s.targets = strings.Split(names, ","), strings.Split(targets, ",")

@@ -10,13 +10,12 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// servers are the three processes of one cell. They start with empty
-// directories and end with the cell: while one system is measured, no process
-// of the other exists that could compact, flush or send heartbeats.
+// servers are the three member processes of one system. Only one system runs at a time,
+// so that its background work can't affect the measurement of the other.
 type servers struct {
 	system  system
 	members []*testproc.Member
-	ports   loopback.Ports // theirs
+	ports   loopback.Ports // reserved for the members
 }
 
 const memberCount = 3
@@ -40,8 +39,7 @@ func startServers(sys system, binary, dir string) (*servers, error) {
 	return s, nil
 }
 
-// kill ends every process and returns when they are gone. It doesn't stop them
-// gently: nothing of the cell is used afterwards.
+// kill kills all members, waits until they have ended, and releases their ports.
 func (s *servers) kill() {
 	for _, m := range s.members {
 		m.Kill()
@@ -49,7 +47,7 @@ func (s *servers) kill() {
 	s.ports.Release()
 }
 
-// usage is what the members have used so far, all together.
+// usage returns the total CPU time and memory of the members.
 func (s *servers) usage() (measure.Usage, error) {
 	var sum measure.Usage
 	for _, m := range s.members {

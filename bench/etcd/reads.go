@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	readKeys  = 20_000 // that are there to be read
-	rangeKeys = 10     // of one small range
-	fillBatch = 100    // puts of one transaction; etcd takes 128
+	readKeys  = 20_000 // keys in the store
+	rangeKeys = 10     // keys in one range read
+	fillBatch = 100    // puts in one transaction; etcd allows 128
 )
 
-// readKey sorts as its number does.
+// readKey returns key number i. The keys sort in the order of their numbers.
 func readKey(i int) string { return fmt.Sprintf("read/%08d", i) }
 
-// reads are of keys that nobody changes meanwhile.
+// reads returns the loads that only read keys.
 func reads() []load {
 	point := func(r *rig, opts ...clientv3.OpOption) func(context.Context, int, int) error {
 		return func(ctx context.Context, worker, n int) error {
@@ -67,7 +67,7 @@ func fill(ctx context.Context, r *rig) error {
 			return fmt.Errorf("put the keys to read: %w", err)
 		}
 	}
-	// Every member has them all before any is asked for a serializable read.
+	// A linearizable read makes each member catch up before the serializable reads start.
 	for _, c := range r.conns {
 		if _, err := c.Get(ctx, readKey(0)); err != nil {
 			return err

@@ -12,7 +12,8 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// point is one window to be measured, on each system and in each round.
+// point is one combination of load, number of clients and target. It is measured on each
+// system in each round.
 type point struct {
 	load
 	clients int
@@ -20,7 +21,7 @@ type point struct {
 	report  *measure.Report
 }
 
-// points returns the windows of a suite in order, each with the report of its load.
+// points returns the measurements of a suite, in the order in which they run.
 func (s settings) points(u suite, about measure.About) []point {
 	var ps []point
 	for _, l := range u.loads {
@@ -56,7 +57,7 @@ func (s settings) measure(ctx context.Context, dir string, fresh bool, ps []poin
 	}
 }
 
-// measureGroup measures several windows on the same servers.
+// measureGroup starts one system, and measures all points of the group on it.
 func (s settings) measureGroup(ctx context.Context, dir, system string, round int, group []point) {
 	done := 0
 	err := ctx.Err()

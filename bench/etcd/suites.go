@@ -15,8 +15,8 @@ import (
 // suite is a group of loads that are run together.
 type suite struct {
 	name string // for -only
-	// fresh: each window has servers of its own. Without it, servers are started
-	// once a round and go through all windows, in the same order on both systems.
+	// fresh starts new servers for each measurement. Otherwise the servers are started once
+	// per round.
 	fresh bool
 	loads []load
 }
@@ -26,7 +26,7 @@ type load struct {
 	name    string
 	unit    string // what an operation is, in the plural
 	targets []string
-	// start makes ready what n clients need.
+	// start prepares the load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
 }
 
@@ -35,10 +35,10 @@ type job struct {
 	workers int // 0: as many as clients
 	before  measure.Do
 	do      measure.Do
-	stop    func() // gives back what start made; nil: nothing
+	stop    func() // releases the job's resources; may be nil
 }
 
-// rig holds what a load needs.
+// rig holds the settings, the connections and the value that a load uses.
 type rig struct {
 	settings
 	conns []*clientv3.Client // the clients share them, in turn
@@ -83,8 +83,8 @@ func suitesOf(names string) ([]suite, error) {
 	return chosen, nil
 }
 
-// holding returns the suites with only those loads whose names contain text.
-func holding(all []suite, text string) (left []suite) {
+// filterLoads returns the suites with only those loads whose names contain text.
+func filterLoads(all []suite, text string) (left []suite) {
 	for _, s := range all {
 		s.loads = slices.DeleteFunc(s.loads, func(l load) bool { return !strings.Contains(l.name, text) })
 		if len(s.loads) > 0 {

@@ -20,11 +20,11 @@ func TestSuitesAreChosenByName(t *testing.T) {
 // TestPoints: a report for each load, with a window for each target that the load
 // has and the user wants, and for each number of clients.
 func TestLoadsAreChosenByTheirNames(t *testing.T) {
-	left := holding(suites(), "ten keys")
+	left := filterLoads(suites(), "ten keys")
 	if len(left) != 1 || left[0].name != "reads" || len(left[0].loads) != 2 || left[0].loads[1].name != "serializable reads of ten keys" {
 		t.Errorf("those that hold \"ten keys\": %+v", left)
 	}
-	if left := holding(suites(), "no such load"); len(left) != 0 {
+	if left := filterLoads(suites(), "no such load"); len(left) != 0 {
 		t.Errorf("those that hold what none does: %+v", left)
 	}
 }

@@ -15,8 +15,7 @@ type system struct {
 	args   func(self *testproc.Member, all []*testproc.Member) []string
 }
 
-// Both get the same election settings; they are also the defaults of both.
-// Everything else is each server's own default.
+// Both systems get these election settings, which are also their defaults.
 const (
 	heartbeat = 100 * time.Millisecond
 	election  = time.Second

@@ -14,7 +14,7 @@ func watches() []load {
 			targets: []string{toAll}, start: fanOut},
 		{name: "each client watches a key of its own and puts it; an operation lasts from the put to the event", unit: "puts",
 			targets: []string{toAll}, start: func(ctx context.Context, r *rig, n int) (job, error) { return ownKeys(ctx, r, n, false) }},
-		{name: "the same; latency from the put's answer to the event", unit: "puts",
+		{name: "the same; latency from the put's response to the event", unit: "puts",
 			targets: []string{toAll}, start: func(ctx context.Context, r *rig, n int) (job, error) { return ownKeys(ctx, r, n, true) }},
 	}
 }

@@ -15,10 +15,8 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// cellSpec is one window of one system. Each runs in a process of its own, so
-// that neither the heap nor the garbage collector nor a panic of one system
-// reaches the other, and CPU time is that of this system (and of its
-// proposers) alone.
+// cellSpec describes one measurement of one system. Each measurement runs in its own
+// process, so that the systems share no heap and their CPU time can be told apart.
 type cellSpec struct {
 	System    string
 	Proposers int
@@ -34,8 +32,8 @@ const startTimeout = 20 * time.Second
 // proposeTimeout bounds one proposal.
 const proposeTimeout = 5 * time.Second
 
-// spawn runs the cell in a child process and returns its window. It returns
-// when the child has ended, and removes what the child wrote.
+// spawn runs the measurement in a child process and returns the result. It removes the
+// child's files afterwards.
 func (s cellSpec) spawn(ctx context.Context) (measure.Window, error) {
 	dir, err := os.MkdirTemp(s.Dir, "cell-")
 	if err != nil {
@@ -66,7 +64,7 @@ func (s cellSpec) spawn(ctx context.Context) (measure.Window, error) {
 	return w, nil
 }
 
-// run is the child: it prints its window as JSON.
+// run performs the measurement in the child process, and prints the result as JSON.
 func (s cellSpec) run(ctx context.Context) error {
 	start, err := startOf(s.System)
 	if err != nil {
@@ -94,7 +92,7 @@ func (s cellSpec) run(ctx context.Context) error {
 	return json.NewEncoder(os.Stdout).Encode(w)
 }
 
-// randomBytes can't be compressed, so no system gains by trying.
+// randomBytes returns n bytes that can't be compressed.
 func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {

@@ -18,21 +18,21 @@ import (
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
-// hashicorpSettings are what differs between the two rows of hashicorp/raft.
+// hashicorpSettings are the settings in which the default and the tuned hashicorp/raft
+// differ.
 type hashicorpSettings struct {
 	maxAppendEntries int  // entries in one AppendEntries and in one group at the leader
 	batchApply       bool // Config.BatchApplyCh, and a state machine that takes batches
-	rpcsInFlight     int  // 0: the library's default, 2
 	logCache         int  // entries kept in front of the log on disk; 0: none
 }
 
-// startHashicorpDefault runs raft.DefaultConfig as it comes.
+// startHashicorpDefault starts a cluster with raft.DefaultConfig.
 func startHashicorpDefault(ctx context.Context, dir string) (cluster, error) {
 	return startHashicorp(ctx, dir, hashicorpSettings{maxAppendEntries: raft.DefaultConfig().MaxAppendEntries})
 }
 
-// startHashicorpTuned runs the largest groups that the library allows, with
-// the log cache that Consul and Nomad put in front of their logs.
+// startHashicorpTuned starts a cluster with the largest batches that the library allows,
+// and with a log cache as in Consul and Nomad.
 func startHashicorpTuned(ctx context.Context, dir string) (cluster, error) {
 	return startHashicorp(ctx, dir, hashicorpSettings{
 		maxAppendEntries: 1024, // the most that ValidateConfig accepts
@@ -45,7 +45,7 @@ type hashicorpCluster struct {
 	nodes   []*raft.Raft
 	leader  *raft.Raft
 	fsm     *hashicorpFSM // the leader's
-	closers []io.Closer   // what the library leaves to its user, in the order of closing
+	closers []io.Closer   // logs and transports, which Shutdown does not close
 	ports   loopback.Ports
 }
 
@@ -94,7 +94,7 @@ func (c *hashicorpCluster) startNode(dir string, self raft.Server, all []raft.Se
 		return err
 	}
 	transport, err := raft.NewTCPTransportWithConfig(string(self.Address), advertise, &raft.NetworkTransportConfig{
-		MaxPool: members, Timeout: 10 * time.Second, Logger: logger, MaxRPCsInFlight: set.rpcsInFlight,
+		MaxPool: members, Timeout: 10 * time.Second, Logger: logger,
 	})
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
@@ -130,7 +130,8 @@ func (c *hashicorpCluster) startNode(dir string, self raft.Server, all []raft.Se
 	return nil
 }
 
-// waitForLeader returns the leader's position once a barrier went through.
+// waitForLeader waits until a leader has committed a barrier, and returns the leader's
+// index in c.nodes.
 func (c *hashicorpCluster) waitForLeader(ctx context.Context) (int, error) {
 	for {
 		for i, n := range c.nodes {
@@ -146,10 +147,9 @@ func (c *hashicorpCluster) waitForLeader(ctx context.Context) (int, error) {
 	}
 }
 
-// Propose implements cluster. hashicorp/raft knows no context: its timeout
-// bounds only the wait to be queued, which is what its users have. A proposal
-// that is lost after that, with BatchApplyCh, is never answered; the cell then
-// ends with its process.
+// Propose implements cluster. hashicorp/raft takes no context, and its timeout covers
+// only the wait to be queued. If a proposal is lost after that, Propose blocks until the
+// parent process kills this one.
 func (c *hashicorpCluster) Propose(ctx context.Context, command []byte) error {
 	timeout := time.Duration(0)
 	if at, ok := ctx.Deadline(); ok {
@@ -191,7 +191,7 @@ func (f *hashicorpFSM) Snapshot() (raft.FSMSnapshot, error) {
 // Restore implements raft.FSM. It always fails, because the benchmark takes no snapshots.
 func (f *hashicorpFSM) Restore(io.ReadCloser) error { return errors.New("no snapshots here") }
 
-// hashicorpBatchFSM is the same machine taking batches.
+// hashicorpBatchFSM is a hashicorpFSM that applies entries in batches.
 type hashicorpBatchFSM struct{ *hashicorpFSM }
 
 // ApplyBatch implements raft.BatchingFSM.

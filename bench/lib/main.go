@@ -45,13 +45,13 @@ func parse(args []string) (settings, error) {
 	var s settings
 	var systems, proposers string
 	f := flag.NewFlagSet("bench-lib", flag.ContinueOnError)
-	f.StringVar(&systems, "systems", "hashicorp,hashicorp-tuned,muster", "which `systems`, in the order of the table")
+	f.StringVar(&systems, "systems", "hashicorp,hashicorp-tuned,muster", "`systems` to measure, in the order of the table")
 	f.StringVar(&proposers, "clients", "1,64,1024", "`numbers` of concurrent proposers")
-	f.IntVar(&s.rounds, "rounds", 3, "how often each cell is measured; the table shows medians")
+	f.IntVar(&s.rounds, "rounds", 3, "how often to repeat each measurement; the table shows medians")
 	f.IntVar(&s.bytes, "bytes", 128, "size of a command")
-	f.DurationVar(&s.warmUp, "warmup", time.Second, "load before each measured window")
-	f.DurationVar(&s.duration, "duration", 3*time.Second, "length of a measured window")
-	f.DurationVar(&s.limit, "timeout", 10*time.Minute, "end of the whole run, whatever is left to do")
+	f.DurationVar(&s.warmUp, "warmup", time.Second, "duration of the warm-up before each measurement")
+	f.DurationVar(&s.duration, "duration", 3*time.Second, "duration of one measurement")
+	f.DurationVar(&s.limit, "timeout", 10*time.Minute, "time limit for the whole run")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
 	f.BoolVar(&s.json, "json", false, "print every sample as JSON instead of the table")
 	f.StringVar(&s.cell, "cell", "", "internal: run one cell in this process")

@@ -22,8 +22,8 @@ type musterCluster struct {
 	ports   loopback.Ports
 }
 
-// startMuster runs the library's defaults, but for snapshots: none is taken
-// during the run, on either side.
+// startMuster starts a cluster with the default settings, except that it takes no
+// snapshots.
 func startMuster(ctx context.Context, dir string) (_ cluster, err error) {
 	c := &musterCluster{}
 	defer func() {

@@ -3,7 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
-	"sort"
+	"maps"
+	"slices"
 	"strings"
 )
 
@@ -19,14 +20,14 @@ type cluster interface {
 	Close() error
 }
 
-// members is how many there are of each system.
+// members is the size of each cluster.
 const members = 3
 
 // start founds a cluster below dir, an empty directory, and returns once it
 // has a leader that takes commands.
 type start func(ctx context.Context, dir string) (cluster, error)
 
-// systems are the contestants. Another one is one more file and one more line.
+// systems returns the libraries that can be measured, by name.
 func systems() map[string]start {
 	return map[string]start{
 		"hashicorp":       startHashicorpDefault,
@@ -40,10 +41,6 @@ func startOf(name string) (start, error) {
 	if s, ok := all[name]; ok {
 		return s, nil
 	}
-	names := make([]string, 0, len(all))
-	for n := range all {
-		names = append(names, n)
-	}
-	sort.Strings(names)
+	names := slices.Sorted(maps.Keys(all))
 	return nil, fmt.Errorf("unknown system %q: choose from %s", name, strings.Join(names, ", "))
 }

@@ -14,13 +14,13 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// fastPuts is the number of puts in one command of loadHere.
+// fastPuts is the number of puts in one command of loadInProcess.
 const fastPuts = 500
 
-// loadHere fills the member's directory before the member is started. It runs the
+// loadInProcess fills the member's directory before the member is started. It runs the
 // same member in this process, without gRPC and clients, for sizes that would
 // otherwise take too long.
-func (b *bench) loadHere(ctx context.Context) (rate string, err error) {
+func (b *bench) loadInProcess(ctx context.Context) (rate string, err error) {
 	began := time.Now()
 	addrs, err := b.ports.ReserveAny(1)
 	if err != nil {
@@ -42,7 +42,7 @@ func (b *bench) loadHere(ctx context.Context) (rate string, err error) {
 		rnd := rand.NewChaCha8([32]byte{byte(n), byte(n >> 8)})
 		writers.Go(func() {
 			for from := range next {
-				if err := b.putHere(ctx, node, rnd, from); err != nil {
+				if err := b.putInProcess(ctx, node, rnd, from); err != nil {
 					cancel(fmt.Errorf("put keys from %d: %w", from, err))
 				}
 			}
@@ -65,7 +65,7 @@ func (b *bench) loadHere(ctx context.Context) (rate string, err error) {
 	return perSecond(float64(b.keys), "keys", began), context.Cause(ctx)
 }
 
-func (b *bench) putHere(ctx context.Context, node *muster.Node, rnd *rand.ChaCha8, from int) error {
+func (b *bench) putInProcess(ctx context.Context, node *muster.Node, rnd *rand.ChaCha8, from int) error {
 	t := &pb.TxnRequest{}
 	for i := from; i < min(from+fastPuts, b.keys); i++ {
 		value := make([]byte, b.valueBytes)

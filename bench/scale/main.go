@@ -1,7 +1,6 @@
-// Scale measures one member of muster with much data in it: how fast it takes
-// it, how long a restart takes until it serves, what memory it needs, how fast
-// all of it is read as a stream, and what deleting all of it costs and gives
-// back. It is a real process, driven by etcd's own Go client.
+// Scale measures one muster process with a large store. It reports the time, memory and
+// disk space for loading the keys, restarting, streaming all keys, and deleting them.
+// The client is etcd's Go client.
 //
 // See ../README.md for how to read what it prints.
 package main
@@ -52,8 +51,8 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.pieces, "pieces", 1, "how many requests delete everything")
 	f.Int64Var(&s.cacheBytes, "cache-bytes", 128<<20, "the member's --cache-bytes")
 	f.BoolVar(&s.fast, "fast", false, "load the keys in this process, before the member is started")
-	f.DurationVar(&s.loadFor, "load-for", time.Hour, "with -fast: load no more keys than there is time for")
-	f.DurationVar(&s.limit, "timeout", time.Hour, "end of the whole run, whatever is left to do")
+	f.DurationVar(&s.loadFor, "load-for", time.Hour, "with -fast: stop loading keys after this time")
+	f.DurationVar(&s.limit, "timeout", time.Hour, "time limit for the whole run")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
 	f.StringVar(&s.muster, "muster", "", "`program` to run as muster (default: built from this tree)")
 	if err := f.Parse(args); err != nil {
@@ -109,18 +108,18 @@ func (b *bench) run(ctx context.Context) error {
 	}
 	steps := []step{{"start, empty", b.serve}, {"put every key", b.load}, {"stop", b.stop}}
 	if b.fast {
-		steps = []step{{"put every key, in this process", b.loadHere}}
+		steps = []step{{"put every key, in this process", b.loadInProcess}}
 	}
 	steps = append(steps, []step{
 		{"start until it serves", b.serve},
-		{"kill while it is written to", b.crash},
+		{"kill during writes", b.crash},
 		{"start after the kill", b.serve},
 		{"count every key", b.count},
 		{"stream every key", b.stream},
 		{"delete every key", b.deleteAll},
 		{"compact until it is purged", b.compact},
-		{"wait for the store's disk", b.reclaim},
-		{"wait for the directory's", b.rest},
+		{"wait until the store shrinks", b.reclaim},
+		{"wait until the directory shrinks", b.rest},
 		{"stop, empty again", b.stop},
 		{"start, empty again", b.serve},
 	}...)

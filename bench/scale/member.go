@@ -27,9 +27,9 @@ type member struct {
 	addrs []string
 }
 
-// soon makes the client retry a closed port at once. By default it waits for a
+// fastReconnect makes the client retry a closed port at once. By default it waits for a
 // second, which would be added to the measured start.
-var soon = backoff.Config{BaseDelay: 5 * time.Millisecond, Multiplier: 1, MaxDelay: 5 * time.Millisecond}
+var fastReconnect = backoff.Config{BaseDelay: 5 * time.Millisecond, Multiplier: 1, MaxDelay: 5 * time.Millisecond}
 
 // serve starts the member and waits until it answers a linearizable read.
 func (b *bench) serve(ctx context.Context) (string, error) {
@@ -48,7 +48,7 @@ func (b *bench) serve(ctx context.Context) (string, error) {
 	}
 	b.client, err = clientv3.New(clientv3.Config{
 		Endpoints: b.addrs[:1], Logger: zap.NewNop(), BackoffWaitBetween: 10 * time.Millisecond, DialTimeout: time.Minute,
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: soon, MinConnectTimeout: time.Minute})},
+		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: fastReconnect, MinConnectTimeout: time.Minute})},
 	})
 	if err != nil {
 		return "", err

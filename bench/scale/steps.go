@@ -61,7 +61,7 @@ func (b *bench) crash(ctx context.Context) (string, error) {
 		close(ended)
 	}()
 	time.Sleep(5 * time.Second)
-	cancel() // no client is closed under a call
+	cancel() // end the requests before the client is closed
 	b.Kill()
 	<-ended
 	return "", b.client.Close()

@@ -1,11 +1,10 @@
-// Package measure runs closed-loop load, counts what it did, and lays out what
-// several systems did side by side.
+// Package measure runs a closed-loop load, measures throughput, latency, CPU time and
+// memory, and prints the results of several systems side by side.
 //
-// It knows no system: what one operation is, and how the CPU time of whoever
-// serves it is read, come in as functions. It is not a profiler and keeps no
-// history between runs.
+// The caller provides one function that performs an operation, and one that reads the
+// resource usage of the servers.
 //
-// Invariants: every system gets the same load from the same code; an operation
-// counts when it ended inside the measured window, whenever it began; a failed
-// operation is counted and never enters a rate or a latency.
+// A window is the measured period after the warm-up. An operation counts if it ends
+// within the window. Failed operations are counted separately, and affect neither rates
+// nor latencies.
 package measure

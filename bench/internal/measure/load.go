@@ -14,10 +14,10 @@ type Plan struct {
 	WarmUp   time.Duration // load that isn't counted, before Duration
 	Duration time.Duration // the measured window
 	Timeout  time.Duration // of one operation
-	Before   Do            // carried out before each operation and not timed; nil: nothing is
+	Before   Do            // called before each operation, and not timed; may be nil
 }
 
-// Usage is what the serving processes have used so far.
+// Usage is the CPU time and memory of one or more processes.
 type Usage struct {
 	CPU time.Duration // user and system time since they started
 	RSS int64         // resident bytes, now
@@ -62,7 +62,7 @@ func observe(ctx context.Context, p Plan, counting *atomic.Bool, usage func() (U
 	if err = pause(ctx, p.WarmUp); err != nil {
 		return
 	}
-	if e.before, e.ownCPUBefore, err = both(usage); err != nil {
+	if e.before, e.ownCPUBefore, err = readUsage(usage); err != nil {
 		return
 	}
 	begin := time.Now()
@@ -73,12 +73,12 @@ func observe(ctx context.Context, p Plan, counting *atomic.Bool, usage func() (U
 	if err != nil {
 		return
 	}
-	e.after, e.ownCPUAfter, err = both(usage)
+	e.after, e.ownCPUAfter, err = readUsage(usage)
 	return
 }
 
-// both returns the usage of the servers and the CPU time of this process.
-func both(usage func() (Usage, error)) (Usage, time.Duration, error) {
+// readUsage returns the usage of the servers and the CPU time of this process.
+func readUsage(usage func() (Usage, error)) (Usage, time.Duration, error) {
 	servers, err := usage()
 	if err != nil {
 		return servers, 0, err
@@ -98,7 +98,7 @@ func pause(ctx context.Context, d time.Duration) error {
 
 // worker holds the results of one worker. Run reads them when the worker has ended.
 type worker struct {
-	took     []time.Duration // one per operation that ended well inside the window
+	took     []time.Duration // one per operation that succeeded within the window
 	errors   int
 	firstErr string
 	_        [64]byte // keeps the counters of two workers off one cache line

@@ -13,7 +13,7 @@ import (
 // every architecture that Go supports.
 const clockTick = 10 * time.Millisecond
 
-// Process reads what the process has used so far from /proc/PID/stat.
+// Process returns the resource usage of a process, from /proc/PID/stat.
 func Process(pid int) (Usage, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -28,12 +28,12 @@ func Process(pid int) (Usage, error) {
 
 // parseStat reads fields 14, 15 and 24 of proc_pid_stat(5): user and system
 // time in ticks, resident pages. Field 2 is the command in parentheses, which
-// may itself hold blanks and parentheses, so counting begins behind the last one.
+// may itself hold blanks and parentheses, so counting begins after the last one.
 func parseStat(b []byte) (Usage, error) {
-	_, rest, ok := cutLast(b, ')')
-	fields := bytes.Fields(rest)
-	if !ok || len(fields) < 22 {
-		return Usage{}, fmt.Errorf("stat has %d fields behind the command, want at least 22", len(fields))
+	end := bytes.LastIndexByte(b, ')')
+	fields := bytes.Fields(b[end+1:])
+	if end < 0 || len(fields) < 22 {
+		return Usage{}, fmt.Errorf("stat has %d fields after the command, want at least 22", len(fields))
 	}
 	var v [3]int64
 	for i, f := range []int{14, 15, 24} {
@@ -46,15 +46,7 @@ func parseStat(b []byte) (Usage, error) {
 	return Usage{CPU: time.Duration(v[0]+v[1]) * clockTick, RSS: v[2] * int64(os.Getpagesize())}, nil
 }
 
-func cutLast(b []byte, sep byte) (before, after []byte, found bool) {
-	i := bytes.LastIndexByte(b, sep)
-	if i < 0 {
-		return b, nil, false
-	}
-	return b[:i], b[i+1:], true
-}
-
-// Self is what this process has used so far.
+// Self returns the resource usage of this process.
 func Self() (Usage, error) {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {

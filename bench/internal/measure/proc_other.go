@@ -4,10 +4,10 @@ package measure
 
 import "os"
 
-// Process knows nothing outside Linux: the columns show 0.
+// Process returns zero usage on systems other than Linux.
 func Process(int) (Usage, error) { return Usage{}, nil }
 
-// Self knows nothing outside Linux: the columns show 0.
+// Self returns zero usage on systems other than Linux.
 func Self() (Usage, error) { return Usage{}, nil }
 
 func fdatasync(f *os.File) error { return f.Sync() }

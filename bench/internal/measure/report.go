@@ -14,10 +14,10 @@ import (
 type Sample struct {
 	System  string `json:"system"`
 	Clients int    `json:"clients"`
-	Target  string `json:"target"` // who was asked, such as "leader"
+	Target  string `json:"target"` // the members that got the requests, such as "leader"
 	Round   int    `json:"round"`
 	Window
-	Note string `json:"note,omitempty"` // what was odd, such as a change of leader
+	Note string `json:"note,omitempty"` // anything unusual, such as a change of leader
 }
 
 // Report holds all samples of a run. Ratios are calculated between windows of the
@@ -77,7 +77,7 @@ func (r *Report) WriteRows(w io.Writer) error {
 	for line := range strings.Lines(lines.String()) {
 		fmt.Fprintln(w, strings.TrimRight(line, " \n"))
 	}
-	r.writeOddities(w)
+	r.writeNotes(w)
 	return nil
 }
 
@@ -110,8 +110,8 @@ func (r *Report) writeRatios(t io.Writer, c cell, peer string) {
 		ratio(perSecond), ratio(p50), ratio(p99), ratio(cpuPerOp), ratio(ownCPU), ratio(rss))
 }
 
-// writeOddities writes notes and errors, which the medians don't show.
-func (r *Report) writeOddities(w io.Writer) {
+// writeNotes writes notes and errors, which the medians don't show.
+func (r *Report) writeNotes(w io.Writer) {
 	for _, s := range r.Samples {
 		if s.Note != "" {
 			fmt.Fprintf(w, "note: %s, %d clients to %s, round %d: %s\n", s.System, s.Clients, s.Target, s.Round, s.Note)

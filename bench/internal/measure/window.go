@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Window is what one system did in one measured window.
+// Window holds the results of one measurement of one system.
 type Window struct {
 	Ops        int     `json:"ops"`
 	PerSecond  float64 `json:"per_second"`
@@ -44,8 +44,8 @@ func collect(workers []worker, e edges) Window {
 	return w
 }
 
-// quantile is the smallest value that at least the share q of them doesn't
-// exceed (nearest rank). sorted is not empty.
+// quantile returns the q-quantile of sorted by the nearest-rank method. sorted must not
+// be empty.
 func quantile(sorted []time.Duration, q float64) time.Duration {
 	rank := int(q * float64(len(sorted)))
 	if float64(rank) < q*float64(len(sorted)) {
