@@ -90,7 +90,7 @@ func testGoesOn(t *testing.T, s Subject) {
 	}
 	r := start(t, s)
 	r.untilFound(s.Want)
-	r.goesOn(s)
+	r.breakAndMend(s)
 	r.end()
 }
 
@@ -100,7 +100,7 @@ func testBeginsBroken(t *testing.T, s Subject) {
 	}
 	s.Break()
 	r := start(t, s)
-	r.until("the error of a broken source is to be reported", func() bool { return r.errs > 0 })
+	r.until("want an error from the broken source", func() bool { return r.errs > 0 })
 	r.mend(s)
 	r.end()
 }

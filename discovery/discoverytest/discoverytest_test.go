@@ -48,12 +48,12 @@ var faulty = map[string]struct {
 		report([]string{"a:1", "a"}, nil)
 		<-ctx.Done()
 	}},
-	"both": {"belong into a call before", func(ctx context.Context, report func([]string, error)) {
+	"both": {"in a separate call", func(ctx context.Context, report func([]string, error)) {
 		report([]string{"a:1"}, context.DeadlineExceeded)
 		report([]string{"a:1"}, nil)
 		<-ctx.Done()
 	}},
-	"not found": {"not within", func(ctx context.Context, report func([]string, error)) {
+	"not found": {"timed out", func(ctx context.Context, report func([]string, error)) {
 		report([]string{"b:1"}, nil)
 		<-ctx.Done()
 	}},

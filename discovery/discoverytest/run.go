@@ -22,7 +22,7 @@ type run struct {
 	done   chan struct{} // closed when Find has returned
 	mark   string        // label of its goroutines in the profile
 
-	within   atomic.Int32 // number of running calls of report
+	inReport atomic.Int32 // number of running calls of report
 	returned atomic.Bool
 
 	mu      sync.Mutex
@@ -47,7 +47,7 @@ func startIn(t *testing.T, s Subject, ctx context.Context) *run {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	r := &run{t: t, cancel: cancel, done: make(chan struct{}), mark: fmt.Sprintf("find-%d", runs.Add(1)), changed: make(chan struct{})}
-	// Goroutines inherit the label. So those that are left can be found.
+	// New goroutines inherit the label, so leaked ones can be found by it.
 	go pprof.Do(ctx, pprof.Labels("discoverytest", r.mark), func(ctx context.Context) {
 		defer close(r.done)
 		defer r.returned.Store(true)
@@ -58,7 +58,7 @@ func startIn(t *testing.T, s Subject, ctx context.Context) *run {
 }
 
 func (r *run) report(addrs []string, err error) {
-	if r.within.Add(1) != 1 {
+	if r.inReport.Add(1) != 1 {
 		r.t.Error("report was called while another call of it ran")
 	}
 	if r.returned.Load() {
@@ -75,14 +75,14 @@ func (r *run) report(addrs []string, err error) {
 	close(r.changed)
 	r.changed = make(chan struct{})
 	r.mu.Unlock()
-	r.within.Add(-1)
+	r.inReport.Add(-1)
 }
 
 // check checks the arguments of one call of report.
 func (r *run) check(addrs []string, err error) {
 	if err != nil {
 		if len(addrs) > 0 {
-			r.t.Errorf("report has addresses %v with the error %q: those belong into a call before", addrs, err)
+			r.t.Errorf("report has addresses %v with the error %q: report the addresses first, in a separate call", addrs, err)
 		}
 		if err.Error() == "" {
 			r.t.Error("report has an error without a text")
@@ -120,7 +120,7 @@ func (r *run) until(what string, ok func() bool) {
 		case <-limit:
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			r.t.Fatalf("not within %v: %s; last found %v, %d errors", Patience, what, r.found, r.errs)
+			r.t.Fatalf("timed out after %v: %s; last found %v, %d errors", Patience, what, r.found, r.errs)
 		}
 	}
 }
@@ -128,20 +128,20 @@ func (r *run) until(what string, ok func() bool) {
 // untilFound waits until the last report has all wanted addresses.
 func (r *run) untilFound(want []string) {
 	r.t.Helper()
-	r.until(fmt.Sprintf("%v are to be found", want), func() bool {
+	r.until(fmt.Sprintf("want the addresses %v", want), func() bool {
 		missing := slices.ContainsFunc(want, func(w string) bool { return !slices.Contains(r.found, w) })
 		return r.reports > 0 && !missing
 	})
 }
 
-// goesOn breaks and mends the source while Find runs.
-func (r *run) goesOn(s Subject) {
+// breakAndMend breaks and mends the source while Find runs.
+func (r *run) breakAndMend(s Subject) {
 	r.t.Helper()
 	r.mu.Lock()
 	before := r.errs
 	r.mu.Unlock()
 	s.Break()
-	r.until("the error of a broken source is to be reported", func() bool { return r.errs > before })
+	r.until("want an error from the broken source", func() bool { return r.errs > before })
 	r.mend(s)
 }
 
@@ -167,7 +167,7 @@ func (r *run) end() {
 	r.mu.Lock()
 	before := r.reports
 	r.mu.Unlock()
-	r.leftNothing()
+	r.checkNoGoroutines()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.reports != before {
@@ -175,8 +175,8 @@ func (r *run) end() {
 	}
 }
 
-// leftNothing fails if a goroutine of Find is still there after some seconds.
-func (r *run) leftNothing() {
+// checkNoGoroutines fails if a goroutine of Find is still there after some seconds.
+func (r *run) checkNoGoroutines() {
 	r.t.Helper()
 	var left string
 	for range 500 { // five seconds: the machine may be busy

@@ -66,8 +66,8 @@ func (p *Provider) Find(ctx context.Context, _ string, report func([]string, err
 	if r == nil {
 		r = resolverUntil(ctx)
 	}
-	pace := look.Pace(p.Pace).Or(look.Pace{Min: time.Second, Max: 30 * time.Second})
-	pace.Again(ctx, report, func(ctx context.Context) ([]string, error) {
+	pace := look.Pace(p.Pace).WithDefaults(look.Pace{Min: time.Second, Max: 30 * time.Second})
+	pace.Repeat(ctx, report, func(ctx context.Context) ([]string, error) {
 		timeout := p.Timeout
 		if timeout <= 0 {
 			timeout = 10 * time.Second
@@ -112,8 +112,8 @@ func (p *Provider) hosts(ctx context.Context, r Resolver) ([]string, error) {
 	return addrs, p.explain(err)
 }
 
-// services returns the host names in the SRV records, and not their addresses, which may
-// change.
+// services returns host:port for each SRV record. It does not resolve the hosts, because
+// their IP addresses may change.
 func (p *Provider) services(ctx context.Context, r Resolver) ([]string, error) {
 	_, records, err := r.LookupSRV(ctx, "", "", p.service())
 	var addrs []string
@@ -132,5 +132,5 @@ func (p *Provider) explain(err error) error {
 	if !errors.As(err, &dnsErr) || !dnsErr.IsNotFound {
 		return err
 	}
-	return fmt.Errorf("%w; it is looked up again. A headless service of Kubernetes has names only for ready pods unless publishNotReadyAddresses is on", err)
+	return fmt.Errorf("%w; the lookup will be retried. In Kubernetes, set publishNotReadyAddresses on the headless service: otherwise it lists only ready pods", err)
 }

@@ -38,7 +38,7 @@ func (p *Provider) Find(ctx context.Context, _ string, report func([]string, err
 	if every <= 0 {
 		every = time.Second
 	}
-	var last look.Finding
+	var last look.Result
 	for ctx.Err() == nil {
 		now := look.Found(p.read())
 		if !now.Equal(last) {
@@ -55,11 +55,11 @@ func (p *Provider) String() string { return "file " + p.Path }
 // read returns the addresses in the file, and an error for the invalid lines.
 func (p *Provider) read() ([]string, error) {
 	if info, err := os.Stat(p.Path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file; put a list of peers there, one host:port a line", p.Path) // opening a pipe could block
+		return nil, fmt.Errorf("%s is not a regular file; put a list of peers there, one host:port per line", p.Path) // opening a pipe could block
 	}
 	b, err := textfile.ReadLimited(p.Path, textfile.MaxSettings)
 	if err != nil {
-		return nil, fmt.Errorf("%w; it is read again as soon as it can be", err)
+		return nil, fmt.Errorf("%w; the file will be read again", err)
 	}
 	text, err := textfile.Decode(b)
 	if err != nil {

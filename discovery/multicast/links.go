@@ -13,18 +13,18 @@ type link struct {
 	addrs string // joined, to compare
 }
 
-// links are sorted by index.
+// links is a list of network interfaces, sorted by index.
 type links []link
 
-// fitLinks returns the interfaces that can be used now. If wanted is not empty, it returns only
+// usableLinks returns the interfaces that can be used now. If wanted is not empty, it returns only
 // those with the given names.
-func fitLinks(wanted []string) (links, error) {
+func usableLinks(wanted []string) (links, error) {
 	all, err := net.Interfaces()
 	if err != nil {
 		return nil, fmt.Errorf("multicast: %w", err)
 	}
-	var fit links
-	var unfit []string
+	var usable links
+	var unusable []string
 	for _, i := range all {
 		if len(wanted) > 0 && !slices.Contains(wanted, i.Name) {
 			continue
@@ -33,22 +33,22 @@ func fitLinks(wanted []string) (links, error) {
 		can := i.Flags&net.FlagUp != 0 && i.Flags&(net.FlagMulticast|net.FlagLoopback) != 0
 		addrs, err := i.Addrs()
 		if err != nil || !can || len(addrs) == 0 {
-			unfit = append(unfit, i.Name)
+			unusable = append(unusable, i.Name)
 			continue
 		}
-		fit = append(fit, link{i, fmt.Sprint(addrs)})
+		usable = append(usable, link{i, fmt.Sprint(addrs)})
 	}
-	if len(fit) == 0 {
-		return nil, noLink(wanted, unfit)
+	if len(usable) == 0 {
+		return nil, noLink(wanted, unusable)
 	}
-	slices.SortFunc(fit, func(a, b link) int { return a.Index - b.Index })
-	return fit, nil
+	slices.SortFunc(usable, func(a, b link) int { return a.Index - b.Index })
+	return usable, nil
 }
 
-func noLink(wanted, unfit []string) error {
+func noLink(wanted, unusable []string) error {
 	switch {
-	case len(unfit) > 0:
-		return fmt.Errorf("multicast: none of the network interfaces %s is up with an address and can multicast; bring one up, or find peers another way (dns, srv, file)", strings.Join(unfit, ", "))
+	case len(unusable) > 0:
+		return fmt.Errorf("multicast: none of the network interfaces %s is up with an address and can multicast; bring one up, or find peers another way (dns, srv, file)", strings.Join(unusable, ", "))
 	case len(wanted) > 0:
 		return fmt.Errorf("multicast: this machine has no network interface %s", strings.Join(wanted, ", "))
 	default:
@@ -78,7 +78,7 @@ func (l links) equal(m links) bool {
 	})
 }
 
-// loopback reports whether the loopback interface is one of them.
+// loopback reports whether the loopback interface is in l.
 func (l links) loopback() bool {
 	return slices.ContainsFunc(l, func(i link) bool { return i.Flags&net.FlagLoopback != 0 })
 }

@@ -65,13 +65,13 @@ func (p *Provider) Find(ctx context.Context, self string, report func([]string, 
 		s.listen = time.Second
 	}
 	defer s.close()
-	pace := look.Pace(p.Pace).Or(look.Pace{Min: time.Second, Max: time.Hour})
+	pace := look.Pace(p.Pace).WithDefaults(look.Pace{Min: time.Second, Max: time.Hour})
 	repeat(ctx, pace, s.changed, func() time.Time {
 		var addrs []string
 		var asked time.Time
 		err := p.check(self)
 		if err == nil {
-			addrs, asked, err = s.look(ctx, func(now []string) { look.Found(now, nil).Report(report) })
+			addrs, asked, err = s.query(ctx, func(now []string) { look.Found(now, nil).Report(report) })
 		}
 		if ctx.Err() == nil { // otherwise the error may be due to the end of ctx
 			look.Found(addrs, err).Report(report)
@@ -87,7 +87,7 @@ func (p *Provider) String() string {
 
 func (p *Provider) check(self string) error {
 	if p.Cluster == "" || len(p.Cluster) > maxCluster {
-		return fmt.Errorf("multicast: the name of the cluster has %d bytes; it is announced, and may have 1 to %d", len(p.Cluster), maxCluster)
+		return fmt.Errorf("multicast: the name of the cluster has %d bytes; multicast discovery needs a name of 1 to %d bytes", len(p.Cluster), maxCluster)
 	}
 	if _, err := look.Addr(self); err != nil {
 		return fmt.Errorf("multicast: this node's address can't be announced: %w", err)

@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	linksEvery = 2 * time.Second  // how often the network interfaces are checked
-	maxRetry   = 30 * time.Second // longest pause after a query could not be sent
+	linksInterval = 2 * time.Second  // how often the network interfaces are checked
+	maxRetry      = 30 * time.Second // longest pause after a query could not be sent
 )
 
 // repeat calls ask until ctx ends, as often as RFC 6762, section 5.2, allows: after 20 to 120 ms,
@@ -36,7 +36,8 @@ func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func()
 	}
 }
 
-// wait waits until a time or until ctx ends. It returns true as soon as changed does.
+// wait sleeps until the given time, or until ctx ends. It polls changed, unless that is
+// nil, and returns true early if changed returns true.
 func wait(ctx context.Context, until time.Time, changed func() bool) bool {
 	for {
 		left := time.Until(until)
@@ -45,7 +46,7 @@ func wait(ctx context.Context, until time.Time, changed func() bool) bool {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(min(left, linksEvery)):
+		case <-time.After(min(left, linksInterval)):
 		}
 		if changed != nil && ctx.Err() == nil && changed() {
 			return true

@@ -49,7 +49,7 @@ func TestAnotherNetworkIsAskedSoon(t *testing.T) {
 			known := false
 			repeat(ctx, look.Pace{Min: time.Second, Max: time.Hour}, func() bool { return !known && time.Now().After(plugged) }, func() time.Time {
 				if late := time.Since(plugged); late > 0 {
-					if late > linksEvery+200*time.Millisecond {
+					if late > linksInterval+200*time.Millisecond {
 						t.Errorf("asked %v after the change", late)
 					}
 					known = true

@@ -24,15 +24,15 @@ type session struct {
 	listen        time.Duration
 	instance      string // random name of this node, to recognise its own announcement
 
-	conn *mdns.Conn // announces this node; nil: not open
-	on   links      // the interfaces of conn
-	deaf int        // number of queries in a row to which this node did not receive its own answer
+	conn    *mdns.Conn // announces this node; nil: not open
+	on      links      // the interfaces of conn
+	unheard int        // number of queries in a row to which this node did not receive its own answer
 }
 
-// look announces this node, sends one query, and collects the answers. It calls news with all
-// addresses so far after each answer. It returns the addresses and the time at which it sent the
-// query, or the zero time if it could not.
-func (s *session) look(ctx context.Context, news func([]string)) ([]string, time.Time, error) {
+// query announces this node, sends one query, and collects the responses. After each
+// response it calls progress with the addresses found so far. It returns all addresses,
+// and when the query was sent, or the zero time if sending failed.
+func (s *session) query(ctx context.Context, progress func([]string)) ([]string, time.Time, error) {
 	if err := s.announce(); err != nil {
 		return nil, time.Time{}, err
 	}
@@ -62,7 +62,7 @@ func (s *session) look(ctx context.Context, news func([]string)) ([]string, time
 	// connection.
 	if err := s.conn.Browse(ctx, Service); err != nil {
 		s.close()
-		return nil, time.Time{}, fmt.Errorf("multicast: %w; it is tried again", err)
+		return nil, time.Time{}, fmt.Errorf("multicast: %w; will retry", err)
 	}
 	asked := time.Now()
 	for ctx.Err() == nil {
@@ -71,16 +71,16 @@ func (s *session) look(ctx context.Context, news func([]string)) ([]string, time
 			mu.Lock()
 			now := slices.Clone(found)
 			mu.Unlock()
-			news(now)
+			progress(now)
 		case <-ctx.Done():
 		}
 	}
 	mu.Lock()
 	defer mu.Unlock()
 	if heardSelf {
-		s.deaf = 0
-	} else if s.deaf++; s.deaf >= maxDeaf {
-		err := s.explainDeaf()
+		s.unheard = 0
+	} else if s.unheard++; s.unheard >= maxUnheard {
+		err := s.unheardError()
 		s.close() // new sockets may help
 		return found, asked, err
 	}
@@ -97,24 +97,25 @@ func text(i mdns.ServiceInstance, key string) string {
 	return ""
 }
 
-// maxDeaf is the value of session.deaf at which Find reports an error. A single packet may be lost.
-const maxDeaf = 2
+// maxUnheard is how many queries in a row may miss this node's own announcement before
+// Find reports an error. One miss may be just a lost packet.
+const maxUnheard = 2
 
-// explainDeaf returns the error for a network without multicast. Normally a node also receives
+// unheardError returns the error for a network without multicast. Normally a node also receives
 // its own packets.
-func (s *session) explainDeaf() error {
-	return fmt.Errorf("multicast: this node did not hear its own announcement on %v in %v: nothing gets through there; let UDP port 5353 and the groups 224.0.0.251 and ff02::fb pass the firewall, or find peers another way", s.on, s.listen)
+func (s *session) unheardError() error {
+	return fmt.Errorf("multicast: this node did not hear its own announcement on %v in %v: multicast seems to be blocked; allow UDP port 5353 and the groups 224.0.0.251 and ff02::fb in the firewall, or find peers another way", s.on, s.listen)
 }
 
-// changed reports whether the network interfaces have changed since the last look.
+// changed reports whether the network interfaces have changed since the last query.
 func (s *session) changed() bool {
-	now, _ := fitLinks(s.wanted) // on an error there are none
+	now, _ := usableLinks(s.wanted) // on an error there are none
 	return !s.on.equal(now)
 }
 
 // announce opens conn, or opens it again if the interfaces have changed.
 func (s *session) announce() error {
-	now, err := fitLinks(s.wanted)
+	now, err := usableLinks(s.wanted)
 	if s.conn != nil && s.on.equal(now) {
 		return nil
 	}
@@ -128,16 +129,16 @@ func (s *session) announce() error {
 		return err
 	}
 	if ip.IsLoopback() && !now.loopback() {
-		return fmt.Errorf("multicast: %s is this machine's alone, and can't be announced on %v; advertise an address that others reach (--peer-advertise)", s.self, now)
+		return fmt.Errorf("multicast: %s is a loopback address, and can't be announced on %v; advertise an address that other nodes can reach (--peer-advertise)", s.self, now)
 	}
 	c4, c6, err := listen()
 	if err != nil {
-		return fmt.Errorf("multicast: listen on UDP port 5353: %w; another program may hold it for itself alone. It is tried again", err)
+		return fmt.Errorf("multicast: listen on UDP port 5353: %w; another program may have opened the port exclusively; will retry", err)
 	}
 	options := []mdns.ServerOption{
 		mdns.WithLocalNames(s.instance + ".local"), mdns.WithService(svc),
 		mdns.WithIncludeLoopback(true), mdns.WithInterfaces(now.interfaces()...),
-		mdns.WithQueryInterval(math.MaxInt64), // each look sends one query
+		mdns.WithQueryInterval(math.MaxInt64), // session.query sends each query itself
 		mdns.WithLoggerFactory(&logging.DefaultLoggerFactory{Writer: io.Discard, DefaultLogLevel: logging.LogLevelDisabled}),
 	}
 	if ip != nil {
@@ -146,7 +147,7 @@ func (s *session) announce() error {
 	conn, err := mdns.NewServer(c4, c6, options...)
 	if err != nil {
 		closeBoth(c4, c6)
-		return fmt.Errorf("multicast on %v: %w; it is tried again", now, err)
+		return fmt.Errorf("multicast on %v: %w; will retry", now, err)
 	}
 	s.conn = conn
 	return nil

@@ -16,8 +16,8 @@ import (
 
 // Forms describes the forms that [Parse] accepts, one per line, for help texts.
 const Forms = `dns:NAME[:PORT]  the addresses of a name (A, AAAA), all with one port, by default 2380
-srv:NAME         what the SRV records of _muster-peer._tcp.NAME list, or those of NAME if it begins with _
-file:PATH        a file with one host:port a line, read again when it changes
+srv:NAME         the SRV records of _muster-peer._tcp.NAME, or of NAME itself if it begins with _
+file:PATH        a file with one host:port per line, read again when it changes
 multicast        nodes of this cluster on the local network, by multicast DNS`
 
 // Parse returns the provider that spec describes. It does not check whether a name or a file
@@ -34,28 +34,28 @@ func parse(spec, cluster string) (discovery.Provider, error) {
 	kind, rest, colon := strings.Cut(spec, ":")
 	if kind == "multicast" {
 		if colon {
-			return nil, errors.New("multicast stands alone")
+			return nil, errors.New("multicast takes no argument")
 		}
 		if cluster == "" {
 			return nil, errors.New("multicast needs the name of the cluster")
 		}
 		return &multicast.Provider{Cluster: cluster}, nil
 	}
-	var make func(string) (discovery.Provider, error)
+	var newProvider func(string) (discovery.Provider, error)
 	switch kind {
 	case "dns":
-		make = parseDNS
+		newProvider = parseDNS
 	case "srv":
-		make = parseSRV
+		newProvider = parseSRV
 	case "file":
-		make = func(path string) (discovery.Provider, error) { return &file.Provider{Path: path}, nil }
+		newProvider = func(path string) (discovery.Provider, error) { return &file.Provider{Path: path}, nil }
 	default:
-		return nil, fmt.Errorf("there is no %q", kind)
+		return nil, fmt.Errorf("unknown kind %q", kind)
 	}
 	if rest == "" {
-		return nil, fmt.Errorf("nothing follows %s:", kind)
+		return nil, fmt.Errorf("the argument after %s: is missing", kind)
 	}
-	return make(rest)
+	return newProvider(rest)
 }
 
 func parseDNS(rest string) (discovery.Provider, error) {
@@ -79,11 +79,11 @@ func parseSRV(rest string) (discovery.Provider, error) {
 func checkName(name string) error {
 	switch {
 	case name == "":
-		return errors.New("there is no name")
+		return errors.New("the domain name is missing")
 	case strings.ContainsAny(name, " \t\r\n/,:@[]"):
-		return fmt.Errorf("%q is no domain name", name)
+		return fmt.Errorf("%q is not a domain name", name)
 	case net.ParseIP(name) != nil:
-		return fmt.Errorf("%q is an address, not a name that has addresses; an address that is known is a seed", name)
+		return fmt.Errorf("%q is an IP address, not a domain name; list fixed addresses as seeds", name)
 	}
 	return nil
 }

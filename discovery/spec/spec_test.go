@@ -29,22 +29,22 @@ func TestParse(t *testing.T) {
 // TestErrors: each names the spec and the fault, and lists the forms.
 func TestErrors(t *testing.T) {
 	for in, want := range map[string]string{
-		"":                  `there is no ""`,
-		"consul:x":          `there is no "consul"`,
-		"a:2380":            `there is no "a"`,
-		"dns":               "nothing follows dns:",
-		"dns:":              "nothing follows dns:",
-		"dns::2380":         "there is no name",
+		"":                  `unknown kind ""`,
+		"consul:x":          `unknown kind "consul"`,
+		"a:2380":            `unknown kind "a"`,
+		"dns":               "after dns: is missing",
+		"dns:":              "after dns: is missing",
+		"dns::2380":         "the domain name is missing",
 		"dns:x:":            `port "" is not`,
 		"dns:x:0":           `port "0" is not`,
 		"dns:x:99999":       `port "99999" is not`,
 		"dns:x:y:1":         `port "y:1" is not`,
-		"dns:10.0.0.1:2380": "is an address",
-		"dns:x/y":           `"x/y" is no domain name`,
-		"srv:":              "nothing follows srv:",
-		"srv:x:2380":        `"x:2380" is no domain name`,
-		"file:":             "nothing follows file:",
-		"multicast:eth0":    "stands alone",
+		"dns:10.0.0.1:2380": "is an IP address",
+		"dns:x/y":           `"x/y" is not a domain name`,
+		"srv:":              "after srv: is missing",
+		"srv:x:2380":        `"x:2380" is not a domain name`,
+		"file:":             "after file: is missing",
+		"multicast:eth0":    "takes no argument",
 	} {
 		_, err := spec.Parse(in, "shop")
 		if err == nil {
@@ -68,9 +68,9 @@ func ExampleParse() {
 	fmt.Println(err)
 	// Output:
 	// dns muster.default.svc:2380 <nil>
-	// discovery "dsn:muster.default.svc": there is no "dsn"; the forms are
+	// discovery "dsn:muster.default.svc": unknown kind "dsn"; the forms are
 	//   dns:NAME[:PORT]  the addresses of a name (A, AAAA), all with one port, by default 2380
-	//   srv:NAME         what the SRV records of _muster-peer._tcp.NAME list, or those of NAME if it begins with _
-	//   file:PATH        a file with one host:port a line, read again when it changes
+	//   srv:NAME         the SRV records of _muster-peer._tcp.NAME, or of NAME itself if it begins with _
+	//   file:PATH        a file with one host:port per line, read again when it changes
 	//   multicast        nodes of this cluster on the local network, by multicast DNS
 }

@@ -22,8 +22,9 @@ type Pace struct {
 	Min, Max time.Duration
 }
 
-// Or returns p with the values of def for those that are zero. Max is at least Min.
-func (p Pace) Or(def Pace) Pace {
+// WithDefaults returns p with its zero fields taken from def. It raises Max to at least
+// Min.
+func (p Pace) WithDefaults(def Pace) Pace {
 	if p.Min <= 0 {
 		p.Min = def.Min
 	}
@@ -37,9 +38,9 @@ func (p Pace) Or(def Pace) Pace {
 // Report is the type of the function that a provider's Find calls.
 type Report func(addrs []string, err error)
 
-// Again calls look until ctx ends, and reports each result.
-func (p Pace) Again(ctx context.Context, report Report, look func(context.Context) ([]string, error)) {
-	var last Finding
+// Repeat calls look until ctx ends, with pauses in between, and reports each result.
+func (p Pace) Repeat(ctx context.Context, report Report, look func(context.Context) ([]string, error)) {
+	var last Result
 	pause := p.Min
 	for ctx.Err() == nil {
 		addrs, err := look(ctx)
@@ -48,7 +49,7 @@ func (p Pace) Again(ctx context.Context, report Report, look func(context.Contex
 		}
 		now := Found(addrs, err)
 		now.Report(report)
-		if pause = min(2*pause, p.Max); !now.like(last) {
+		if pause = min(2*pause, p.Max); !now.similar(last) {
 			pause = p.Min
 		}
 		last = now
@@ -66,17 +67,17 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// Finding is the result of a lookup.
-type Finding struct {
+// Result holds the addresses and the error of one lookup.
+type Result struct {
 	addrs []string // sorted, no duplicates, each host:port
 	err   error
-	some  bool // false for the zero value
+	valid bool // false for the zero value
 }
 
-// Found returns a Finding with the valid addresses, sorted and without duplicates. Invalid
+// Found returns a Result with the valid addresses, sorted and without duplicates. Invalid
 // addresses are added to the error.
-func Found(addrs []string, err error) Finding {
-	f := Finding{some: true}
+func Found(addrs []string, err error) Result {
+	f := Result{valid: true}
 	errs := []error{err}
 	for _, a := range addrs {
 		plain, bad := Addr(a)
@@ -92,9 +93,9 @@ func Found(addrs []string, err error) Finding {
 	return f
 }
 
-// Report calls report with the addresses, unless there is only an error, and then with the
-// error.
-func (f Finding) Report(report Report) {
+// Report passes the addresses to report, and then the error in a second call. If the
+// lookup failed without finding an address, only the error is reported.
+func (f Result) Report(report Report) {
 	if len(f.addrs) > 0 || f.err == nil {
 		report(f.addrs, nil)
 	}
@@ -104,14 +105,14 @@ func (f Finding) Report(report Report) {
 }
 
 // Equal reports whether f and g have the same addresses and the same error text.
-func (f Finding) Equal(g Finding) bool {
-	return f.like(g) && text(f.err) == text(g.err)
+func (f Result) Equal(g Result) bool {
+	return f.similar(g) && text(f.err) == text(g.err)
 }
 
-// like reports whether f and g have the same addresses, and both or neither have an error. It
+// similar reports whether f and g have the same addresses, and both or neither have an error. It
 // ignores error texts, because some contain a port number that changes each time.
-func (f Finding) like(g Finding) bool {
-	return f.some == g.some && slices.Equal(f.addrs, g.addrs) && (f.err == nil) == (g.err == nil)
+func (f Result) similar(g Result) bool {
+	return f.valid == g.valid && slices.Equal(f.addrs, g.addrs) && (f.err == nil) == (g.err == nil)
 }
 
 func text(err error) string {

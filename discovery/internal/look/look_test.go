@@ -32,7 +32,7 @@ func TestPace(t *testing.T) {
 		defer cancel()
 		i, exact := 0, 0
 		last := time.Now()
-		p.Again(ctx, func([]string, error) {}, func(context.Context) ([]string, error) {
+		p.Repeat(ctx, func([]string, error) {}, func(context.Context) ([]string, error) {
 			if i > 0 {
 				pause, want := time.Since(last), answers[i-1].want
 				if !around(pause, want) {
@@ -67,7 +67,7 @@ func TestPaceDefaults(t *testing.T) {
 		{Pace{Max: time.Millisecond}, Pace{time.Second, time.Second}},
 		{Pace{Min: time.Hour}, Pace{time.Hour, time.Hour}},
 	} {
-		if got := c.in.Or(def); got != c.want {
+		if got := c.in.WithDefaults(def); got != c.want {
 			t.Errorf("%v.Or: %v, want %v", c.in, got, c.want)
 		}
 	}
@@ -110,7 +110,7 @@ func TestAddr(t *testing.T) {
 // TestEnd: a look that ctx cut short is not reported.
 func TestEnd(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	Pace{Min: time.Hour, Max: time.Hour}.Again(ctx, func(addrs []string, err error) {
+	Pace{Min: time.Hour, Max: time.Hour}.Repeat(ctx, func(addrs []string, err error) {
 		t.Errorf("reported %v, %v", addrs, err)
 	}, func(ctx context.Context) ([]string, error) {
 		cancel()
