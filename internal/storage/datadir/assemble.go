@@ -67,8 +67,8 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) (id I
 	return id, moveUp(fs, path)
 }
 
-// moveUp moves the content of the subdirectory into path. The identity is the last file,
-// because a node starts as soon as it is there.
+// moveUp moves the content of the subdirectory into path. It moves the identity file
+// last, because that file marks the directory as complete.
 func moveUp(fs fsys.FS, path string) error {
 	within := filepath.Join(path, assemblyDir)
 	names, err := fs.List(within)

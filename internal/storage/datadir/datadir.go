@@ -84,8 +84,8 @@ func Open(path string, opt Options) (*Dir, error) {
 	return d, nil
 }
 
-// resolve returns the absolute path without links. Only this way the lock also works
-// between two nodes in one process.
+// resolve returns the absolute path without symbolic links. Within one process, locks
+// are compared by path, so each directory must have only one path.
 func resolve(fs fsys.FS, path string) (string, error) {
 	if fs != fsys.OS {
 		return path, nil

@@ -37,7 +37,7 @@ func encode(v any) ([]byte, error) {
 	}
 	b, err := json.Marshal(document{Format: format, CRC32C: sum(format, body), Body: body})
 	if err == nil && len(b) >= maxDocument {
-		err = fmt.Errorf("%d bytes, at most %d", len(b), maxDocument)
+		err = fmt.Errorf("%d bytes exceed the limit of %d", len(b), maxDocument)
 	}
 	return append(b, '\n'), err
 }
@@ -47,7 +47,7 @@ func decode(path string, b []byte, v any) error {
 	var d document
 	bad := func(reason string) error { return damaged(path, fmt.Sprintf("bytes 0 to %d: %s", len(b), reason)) }
 	if err := json.Unmarshal(b, &d); err != nil {
-		return bad("no JSON document: " + err.Error())
+		return bad("invalid JSON: " + err.Error())
 	}
 	if d.CRC32C != sum(d.Format, d.Body) {
 		return bad("its checksum does not match")
@@ -79,7 +79,7 @@ func replace(fs fsys.FS, room *diskio.Room, dir, name string, b []byte) error {
 	return fsys.SyncDir(fs, dir)
 }
 
-// write creates a file whose content is durable, but not its name.
+// write creates a file and syncs it. It does not sync the directory.
 func write(fs fsys.FS, room *diskio.Room, path string, b []byte) error {
 	var f fsys.File
 	err := room.Retry(func() (err error) {

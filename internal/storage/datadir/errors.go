@@ -18,13 +18,13 @@ var (
 	ErrOtherNode = errors.New("data directory of another node")
 	// ErrDamaged is returned if the content of a file has changed or can't be read.
 	ErrDamaged = errors.New("damaged file")
-	// ErrFailed is returned after a document could not be made durable. It is unknown
-	// until the next Open which version is on disk.
+	// ErrFailed is returned once a file could not be written or synced. Only the next Open
+	// shows whether the old or the new content is on disk.
 	ErrFailed = errors.New("the data directory failed; fix the disk, then restart the node")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("the data directory is closed")
 	// ErrAssembling is returned if [Assemble] was interrupted in the directory.
-	ErrAssembling = errors.New("half made")
+	ErrAssembling = errors.New("incomplete")
 	// ErrOccupied is returned by [Assemble] if the directory is not empty.
 	ErrOccupied = errors.New("directory not empty")
 )
@@ -46,6 +46,6 @@ func (e *OtherNodeError) Error() string {
 func (e *OtherNodeError) Is(target error) bool { return target == ErrOtherNode }
 
 func damaged(path, reason string) error {
-	return fmt.Errorf("%w %s: %s; restore it from a backup of this disk, or remove this member and join again with an empty directory",
+	return fmt.Errorf("%w %s: %s; move the data directory away and let this member join again with an empty directory, or restore a snapshot if it was the only member",
 		ErrDamaged, path, reason)
 }

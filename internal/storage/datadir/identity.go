@@ -40,17 +40,17 @@ func newRecord(random io.Reader, name string) (record, error) {
 	r := record{Name: name, Created: time.Now().UTC().Format(time.RFC3339)}
 	for r.Incarnation.IsZero() {
 		if _, err := io.ReadFull(random, r.Incarnation[:]); err != nil {
-			return record{}, fmt.Errorf("draw an incarnation: %w", err)
+			return record{}, fmt.Errorf("generate the node's identity: %w", err)
 		}
 	}
 	return r, nil
 }
 
-// addBoot counts one more Open.
+// addBoot increments the epoch and records a new random ID for this start.
 func (r *record) addBoot(random io.Reader) error {
 	var boot [8]byte
 	if _, err := io.ReadFull(random, boot[:]); err != nil {
-		return fmt.Errorf("draw the random value of a boot: %w", err)
+		return fmt.Errorf("generate the ID of this start: %w", err)
 	}
 	r.Epoch++
 	r.Boots = append([]string{hex.EncodeToString(boot[:])}, r.Boots[:min(len(r.Boots), keptBoots-1)]...)
@@ -69,7 +69,7 @@ func load(fs fsys.FS, path, name string) (record, error) {
 		return record{}, err
 	}
 	if r.Incarnation.IsZero() || r.Epoch == 0 || r.Epoch == math.MaxUint64 {
-		return record{}, damaged(file, "it names no incarnation or epoch")
+		return record{}, damaged(file, "the incarnation or the epoch is invalid")
 	}
 	if name != "" && r.Name != "" && r.Name != name {
 		return record{}, &OtherNodeError{Path: path, Want: name, Name: r.Name, ID: r.Incarnation.NodeID()}

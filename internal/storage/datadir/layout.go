@@ -23,9 +23,9 @@ const (
 	tmpSuffix    = ".tmp"
 )
 
-// hasIdentity reports whether a directory has an identity. It returns false for a
-// directory that counts as empty, as after an interrupted first Open, and an error for any
-// other.
+// hasIdentity reports whether a directory has an identity file. If it has none, the
+// directory must be empty apart from ignored files and leftovers of an interrupted first
+// Open. Otherwise hasIdentity returns an error.
 func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	names, err := fs.List(path)
 	if err != nil {
@@ -35,7 +35,7 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 		return true, nil
 	}
 	if slices.Contains(names, assemblyDir) {
-		return false, fmt.Errorf("%s is %w: what made it was cut short; do it again, or empty the directory", path, ErrAssembling)
+		return false, fmt.Errorf("%s is %w: the command that created it was interrupted; repeat the command, or empty the directory", path, ErrAssembling)
 	}
 	slices.Sort(names)
 	for _, name := range names {
@@ -45,7 +45,7 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 		switch name {
 		case lockFile, identityFile + tmpSuffix:
 		case stateFile, peersFile, logDir, snapshotDir, machineDir:
-			return false, damaged(filepath.Join(path, identityFile), fmt.Sprintf("it is missing, though %q is there", name))
+			return false, damaged(filepath.Join(path, identityFile), fmt.Sprintf("the file is missing, although %q exists", name))
 		default:
 			return false, fmt.Errorf("%s is %w: it holds %q and no identity; choose another directory, which may be empty or missing",
 				path, ErrForeign, name)
@@ -54,9 +54,9 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	return false, nil
 }
 
-// ignored reports whether a directory counts as empty although it has a file with
-// this name: a new file system has lost+found, and a home directory has files such as
-// .profile. muster's own files never start with a dot.
+// ignored reports whether a file may be present in a directory that must be empty:
+// lost+found of a new file system, or a dot file of a home directory. muster's own files
+// never start with a dot.
 func ignored(name string) bool { return name == "lost+found" || strings.HasPrefix(name, ".") }
 
 // makeDir creates the directory and its missing parents, but does not sync them.

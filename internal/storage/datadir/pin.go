@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// ErrPinPlace is returned if a pin can't be stored at a path.
-var ErrPinPlace = errors.New("no place for a pin")
+// ErrPinPlace is returned if a [PinFile] can't be written at the given path.
+var ErrPinPlace = errors.New("can't write the pin file")
 
 // PinFile is a document outside of the data directory, usually on another disk. It
 // shows which cluster a node belonged to if its data directory is lost.
@@ -31,7 +31,7 @@ func OpenPin(fs fsys.FS, path string) (*PinFile, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w at %s: %w; create its directory, or mount its disk", ErrPinPlace, path, err)
 	case !info.IsDir():
-		return nil, fmt.Errorf("%w at %s: %s is no directory", ErrPinPlace, path, dir)
+		return nil, fmt.Errorf("%w at %s: %s is not a directory", ErrPinPlace, path, dir)
 	}
 	if info, err := fs.Stat(path); err == nil && info.IsDir() {
 		return nil, fmt.Errorf("%w at %s: it is a directory; name a file in it", ErrPinPlace, path)
@@ -64,9 +64,9 @@ func (p *PinFile) LoadPin(v any) (bool, error) {
 	}
 	reason := "can't be read (" + err.Error() + ")"
 	if errors.Is(err, ErrDamaged) {
-		reason = "is no document of ours or was changed"
+		reason = "was changed, or was not written by muster"
 	}
-	return false, fmt.Errorf("%w %s: the pin %s, so that nobody knows which cluster this node was in; restore it, or delete it if that cluster is not to come back",
+	return false, fmt.Errorf("%w %s: the pin file %s, so this node can't tell which cluster it belonged to; restore the file, or delete it if that cluster is gone for good",
 		ErrDamaged, p.path, reason)
 }
 

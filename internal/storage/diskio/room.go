@@ -21,11 +21,11 @@ func NewRoom() *Room {
 	return &Room{changed: make(chan struct{}), end: make(chan struct{})}
 }
 
-// retryEvery is the time between two attempts to write to a full disk.
-const retryEvery = 200 * time.Millisecond
+// retryInterval is the time between two attempts to write to a full disk.
+const retryInterval = 200 * time.Millisecond
 
-// Begin makes writers wait from now on. While a node starts, a full disk is an error like
-// any other.
+// Begin makes writers wait for disk space from now on. A node calls it once it has
+// started, so that a start on a full disk fails instead of hanging.
 func (r *Room) Begin() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,7 +74,7 @@ func (r *Room) retry(write func() error, pastClose bool) error {
 	if pastClose {
 		end = nil
 	}
-	tick := time.NewTicker(retryEvery)
+	tick := time.NewTicker(retryInterval)
 	defer tick.Stop()
 	for IsFull(err) {
 		select {
@@ -87,8 +87,8 @@ func (r *Room) retry(write func() error, pastClose bool) error {
 	return err
 }
 
-// Full returns the error because of which writers wait, or nil if none does, and a channel
-// that is closed when this changes.
+// Full returns the disk-full error that writers are waiting on, or nil if no writer
+// waits. The channel is closed when that changes.
 func (r *Room) Full() (changed <-chan struct{}, cause error) {
 	if r == nil {
 		return nil, nil
@@ -98,8 +98,8 @@ func (r *Room) Full() (changed <-chan struct{}, cause error) {
 	return r.changed, r.cause
 }
 
-// Await waits until no writer waits any more. If Close is called meanwhile, it returns the
-// error because of which they wait.
+// Await blocks while any writer waits for disk space. If Close is called meanwhile, it
+// returns the disk-full error.
 func (r *Room) Await() error {
 	for {
 		changed, cause := r.Full()

@@ -26,9 +26,8 @@ var (
 	ErrTooLarge = errors.New("too large for one append to the raft log")
 )
 
-// CorruptError is returned if data that was synced can't be read back. Open
-// doesn't change a damaged log. Either the file is restored, or this member is
-// removed and joins again with an empty data directory.
+// CorruptError is returned if data that was synced can't be read back. Open doesn't
+// change a damaged log. The member has to join again with an empty data directory.
 type CorruptError struct {
 	File   string // path of the segment
 	Offset int64  // in bytes
@@ -36,7 +35,7 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("raft log damaged: %s at byte %d: %s; restore the file, or remove this member and join it again with an empty data directory",
+	return fmt.Sprintf("raft log damaged: %s at byte %d: %s; move the data directory away and let this member join again with an empty data directory, or restore a snapshot if it was the only member",
 		e.File, e.Offset, e.Reason)
 }
 
@@ -71,7 +70,8 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Mark is the entry after which the log begins.
+// Mark identifies the entry just before the first entry of the log: the last one that
+// was compacted or replaced by a snapshot.
 type Mark struct{ Index, Term uint64 }
 
 // Batch is one part of an [Log.Append]. Reset is applied first, then Entries,
@@ -188,7 +188,7 @@ func (l *Log) failure() error {
 	return l.err
 }
 
-// fail makes all later calls return the same error as this one.
+// fail marks the log as failed, and returns the error that all later writes will return.
 func (l *Log) fail(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
 	l.mu.Lock()

@@ -56,8 +56,9 @@ type diskRead struct {
 	segments []*segment // those that locs refer to, and maybe others; oldest first
 }
 
-// planRead returns the entries, without those that have to be read from disk, and
-// a diskRead for these, which are the first ones. The caller must release it.
+// planRead prepares a call of Entries. It returns the result with the cached entries
+// filled in, and a diskRead for the older entries that are still missing. The caller
+// must release the diskRead.
 func (l *Log) planRead(lo, hi, maxSize uint64) (diskRead, []*raftpb.Entry, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -125,7 +126,8 @@ func (r *diskRead) readInto(out []*raftpb.Entry) error {
 	return nil
 }
 
-// chunk returns how many entries from locs[at] on are read at once.
+// chunk returns how many entries, starting at locs[at], are close enough on disk to be
+// fetched with one read.
 func (r *diskRead) chunk(at int) int {
 	first, n := r.locs[at], 1
 	for ; at+n < len(r.locs); n++ {

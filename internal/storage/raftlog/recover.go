@@ -98,7 +98,7 @@ func (l *Log) openChain(numbers []uint32) ([]link, error) {
 			return nil, err
 		}
 		if k.limit = limit; limit > seg.size.Load() || limit >= 0 && limit < k.start {
-			return nil, seg.corrupt(seg.size.Load(), "the next segment counts on %d bytes of it", limit)
+			return nil, seg.corrupt(seg.size.Load(), "the next segment expects this one to have %d bytes", limit)
 		}
 		chain = append(chain, k)
 		n, limit = k.begin.prev, k.begin.prevLen
@@ -135,7 +135,7 @@ func readFirstRecord(seg *segment) (link, error) {
 		return link{}, err
 	}
 	if string(b[:len(magic)]) != magic {
-		return link{}, seg.corrupt(0, "file header is not a raft log's")
+		return link{}, seg.corrupt(0, "invalid file header")
 	}
 	if v := le.Uint32(b[len(magic):]); v != version {
 		return link{}, seg.corrupt(int64(len(magic)), "format version %d, this build reads %d", v, version)
@@ -145,14 +145,14 @@ func readFirstRecord(seg *segment) (link, error) {
 		return link{}, err
 	}
 	if !ok || len(payload) == 0 {
-		return link{}, seg.corrupt(fileHeader, "the first record is not whole")
+		return link{}, seg.corrupt(fileHeader, "the first record is incomplete")
 	}
 	it, _, err := parseItem(payload)
 	if err != nil || it.kind != itemBegin {
 		return link{}, seg.corrupt(fileHeader, "the first record does not begin a segment")
 	}
 	if it.begin.prev >= seg.number || it.begin.prevLen < 0 {
-		return link{}, seg.corrupt(fileHeader, "follows segment %d of %d bytes", it.begin.prev, it.begin.prevLen)
+		return link{}, seg.corrupt(fileHeader, "invalid previous segment %d of %d bytes", it.begin.prev, it.begin.prevLen)
 	}
 	return link{seg: seg, begin: it.begin, start: s.off}, nil
 }
@@ -213,7 +213,7 @@ func (l *Log) replayRecord(seg *segment, h header, payload []byte) error {
 			return l.x.compact(it.mark)
 		case itemBegin:
 			if h.offset != fileHeader || it.at != 0 {
-				return errors.New("begins a segment in its middle")
+				return errors.New("begin item in the middle of a segment")
 			}
 			return l.x.begin(it.begin)
 		}

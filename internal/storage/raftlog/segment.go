@@ -69,7 +69,7 @@ const aheadBytes = 1 << 20
 // keepBuffer is the largest record buffer that is kept for the next append.
 const keepBuffer = 8 << 20
 
-// writer is the end of the current segment.
+// writer is the position in the current segment at which records are appended.
 type writer struct {
 	seg    *segment
 	start  int64  // end of the first record
@@ -135,8 +135,9 @@ func (l *Log) sync() error {
 	return nil
 }
 
-// writeLastMark syncs the log, and then adds an empty record which says so. The
-// next Open can then tell damage from an incomplete write.
+// writeLastMark syncs the log, and appends an empty record whose header states that all
+// earlier records are synced. The next Open can then tell damage from an incomplete
+// write.
 func (l *Log) writeLastMark() error {
 	if err := l.sync(); err != nil || l.w.off == l.w.start {
 		return err

@@ -17,7 +17,7 @@ import (
 // blockSize is how many bytes are read from disk, and sent, at a time.
 const blockSize = 256 << 10
 
-// buffer returns a buffer for reading n bytes. Many snapshots consist of small files.
+// buffer returns a buffer of n bytes, but at least 1 and at most blockSize.
 func buffer(n int64) []byte { return make([]byte, max(1, min(n, blockSize))) }
 
 // disk adds the operations of this package to a file system. Its errors wrap
@@ -40,10 +40,10 @@ func (d disk) remove(name string) error {
 
 func (d disk) syncDir(dir string) error { return syncError(fsys.SyncDir(d.fs, dir)) }
 
-// syncAndClose makes the content of a file durable, but not its name.
+// syncAndClose syncs and closes a file. It does not sync the directory.
 func syncAndClose(f fsys.File) error { return syncError(errors.Join(f.Sync(), f.Close())) }
 
-// writeFile writes a small file. Its content is durable on return, its name is not.
+// writeFile writes and syncs a small file. It does not sync the directory.
 func (d disk) writeFile(name string, b []byte) error {
 	f, err := d.fs.Create(name)
 	if err != nil {

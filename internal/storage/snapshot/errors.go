@@ -8,12 +8,12 @@ import (
 )
 
 var (
-	// ErrInvalid is returned for a manifest that breaks the rules.
+	// ErrInvalid is returned if a manifest is malformed or exceeds a limit.
 	ErrInvalid = errors.New("invalid snapshot")
 	// ErrDamaged is returned if a file differs from its description in the manifest.
 	ErrDamaged = errors.New("damaged snapshot")
 	// ErrStale is returned if the store already has a newer snapshot.
-	ErrStale = errors.New("a newer snapshot is there already")
+	ErrStale = errors.New("a newer snapshot already exists")
 	// ErrBusy is returned if the store is already receiving a snapshot.
 	ErrBusy = errors.New("another snapshot is being received")
 	// ErrNoSpace is returned if the disk is full. The incomplete snapshot is removed,

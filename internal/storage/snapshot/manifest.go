@@ -109,7 +109,8 @@ type manifest struct {
 
 const manifestVersion = 1
 
-// portable returns the manifest without the fields that apply to one disk only.
+// portable returns a copy of the manifest to send to another member, without the local
+// modification times.
 func (m manifest) portable() manifest {
 	m.Files = slices.Clone(m.Files)
 	for i := range m.Files {
@@ -125,7 +126,7 @@ func (m *manifest) total() (n int64) {
 	return n
 }
 
-// check returns ErrInvalid if the manifest breaks a rule.
+// check returns ErrInvalid if the manifest is malformed or exceeds a limit.
 func (m *manifest) check() error {
 	if m.Version != manifestVersion {
 		return fmt.Errorf("%w: version %d of the manifest, this program knows %d", ErrInvalid, m.Version, manifestVersion)

@@ -114,8 +114,9 @@ func (s *Store) removeStalePartial() error {
 	return s.removePartial()
 }
 
-// keepPartial keeps the received data after a transfer has failed, or removes it
-// if it is of no use or the disk has failed. It returns the cause, and its own errors.
+// keepPartial cleans up after a transfer that failed with cause. It saves the received
+// data for the next attempt, unless the snapshot is outdated or the disk is full or has
+// failed. It returns cause, joined with any error of the cleanup.
 func (s *Store) keepPartial(cause error) error {
 	if s.partial == nil {
 		return cause
@@ -278,7 +279,7 @@ func (p *partial) readProgress() (offset int64, sum uint32) {
 	return int64(binary.LittleEndian.Uint64(b[8:])), binary.LittleEndian.Uint32(b[16:])
 }
 
-// completePartial makes a snapshot of a partial that has all files.
+// completePartial adds a snapshot to the store once all its files have been received.
 func (s *Store) completePartial(p *partial) (*Snapshot, error) {
 	data := filepath.Join(p.dir, dataDir)
 	if err := s.disk.syncTree(data); err != nil {

@@ -72,7 +72,7 @@ func (r *receiver) receive() (*Snapshot, []byte, error) {
 		return snap, message, r.send(packet{Have: &position{File: len(offer.Files)}})
 	}
 	var p *partial
-	err = r.whileWaiting(func() error {
+	err = r.withKeepalive(func() error {
 		p, err = s.openPartial(offer)
 		return err
 	})
@@ -86,7 +86,8 @@ func (r *receiver) receive() (*Snapshot, []byte, error) {
 	return snap, message, nil
 }
 
-// beginReceiving returns false if another Receive is running.
+// beginReceiving marks the store as receiving a snapshot. It returns false if the store
+// is already receiving one.
 func (s *Store) beginReceiving() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,12 +146,12 @@ func (r *receiver) receiveFiles(p *partial) (*Snapshot, error) {
 			}
 			r.progress(meta, p.have(), total)
 		}
-		if err := r.whileWaiting(p.finishFile); err != nil {
+		if err := r.withKeepalive(p.finishFile); err != nil {
 			return nil, err
 		}
 	}
 	var snap *Snapshot
-	err := r.whileWaiting(func() (err error) {
+	err := r.withKeepalive(func() (err error) {
 		snap, err = r.store.completePartial(p)
 		return err
 	})
@@ -161,7 +162,7 @@ func (r *receiver) receiveFiles(p *partial) (*Snapshot, error) {
 func (s *Store) checkSpace(needed int64) error {
 	usage, err := s.disk.fs.Usage(s.dir)
 	if err == nil && needed > 0 && uint64(needed) > usage.Free {
-		return fmt.Errorf("%w: %d bytes are still to come and %d are free in %s; free some space there, it is tried again",
+		return fmt.Errorf("%w: %d bytes are still to come and %d are free in %s; free some space there, and the transfer will be retried",
 			ErrNoSpace, needed, usage.Free, s.dir)
 	}
 	return nil // if the free space is unknown, the writes will tell

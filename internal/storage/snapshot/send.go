@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-var errInvalidAnswer = fmt.Errorf("%w: the receiver sent an unexpected answer", ErrInvalid)
+var errInvalidResponse = fmt.Errorf("%w: the receiver sent an unexpected response", ErrInvalid)
 
 // SendOptions configures [Send].
 type SendOptions struct {
@@ -39,14 +39,14 @@ func Send(ctx context.Context, conn net.Conn, snap *Snapshot, opt SendOptions) e
 	}
 	s := &sender{
 		stream: &stream{conn: conn}, snap: snap, opt: opt, total: snap.Size(),
-		frame: append(make([]byte, wire.FrameHeaderLen), buffer(snap.Size())...), answers: make(chan answer, 1), waits: make(chan struct{}, 1),
+		frame: append(make([]byte, wire.FrameHeaderLen), buffer(snap.Size())...), responses: make(chan response, 1), waits: make(chan struct{}, 1),
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	go s.receiveAnswers()
+	go s.receiveResponses()
 	defer func() {
 		_ = conn.SetReadDeadline(time.Unix(1, 0))
-		for range s.answers { // until receiveAnswers has returned
+		for range s.responses { // until receiveResponses has returned
 		}
 	}()
 	err := s.send(ctx)
@@ -62,23 +62,23 @@ func Send(ctx context.Context, conn net.Conn, snap *Snapshot, opt SendOptions) e
 // sender is the state of one Send.
 type sender struct {
 	*stream
-	snap    *Snapshot
-	opt     SendOptions
-	total   int64
-	sent    int64         // bytes that the receiver has or that are in flight
-	frame   []byte        // buffer for chunks
-	answers chan answer   // from the receiver; closed after the last one
-	waits   chan struct{} // the receiver has sent "wait"
+	snap      *Snapshot
+	opt       SendOptions
+	total     int64
+	sent      int64         // bytes that the receiver has or that are in flight
+	frame     []byte        // buffer for chunks
+	responses chan response // from the receiver; closed after the last one
+	waits     chan struct{} // the receiver has sent "wait"
 }
 
-type answer struct {
+type response struct {
 	packet packet
 	err    error
 }
 
-// receiveAnswers runs until the receiver is done, refuses or hangs up.
-func (s *sender) receiveAnswers() {
-	defer close(s.answers)
+// receiveResponses runs until the receiver is done, refuses or hangs up.
+func (s *sender) receiveResponses() {
+	defer close(s.responses)
 	for {
 		p, err := s.receive()
 		if err == nil && p.Wait {
@@ -91,20 +91,20 @@ func (s *sender) receiveAnswers() {
 		if err == nil && p.Refused != nil {
 			err = p.Refused
 		}
-		s.answers <- answer{p, err}
+		s.responses <- response{p, err}
 		if err != nil || p.Done {
 			return
 		}
 	}
 }
 
-// answer returns the next answer of the receiver.
-func (s *sender) answer(timeout time.Duration) (packet, error) {
+// response returns the next response of the receiver.
+func (s *sender) response(timeout time.Duration) (packet, error) {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		select {
-		case a, ok := <-s.answers:
+		case a, ok := <-s.responses:
 			if !ok {
 				return packet{}, io.ErrUnexpectedEOF
 			}
@@ -112,7 +112,7 @@ func (s *sender) answer(timeout time.Duration) (packet, error) {
 		case <-s.waits:
 			timer.Reset(timeout)
 		case <-timer.C:
-			return packet{}, fmt.Errorf("no answer from the receiver: %w", os.ErrDeadlineExceeded)
+			return packet{}, fmt.Errorf("no response from the receiver: %w", os.ErrDeadlineExceeded)
 		}
 	}
 }
@@ -129,14 +129,14 @@ func (s *sender) send(ctx context.Context) error {
 	if err != nil {
 		return s.cause(err)
 	}
-	p, err := s.answer(idleTimeout)
+	p, err := s.response(idleTimeout)
 	if err != nil {
 		return err
 	}
 	at := p.Have
 	if at == nil || at.File < 0 || at.File > len(offer.Files) || at.Offset < 0 ||
 		(at.File == len(offer.Files) && at.Offset > 0) || (at.File < len(offer.Files) && at.Offset > offer.Files[at.File].Size) {
-		return errInvalidAnswer
+		return errInvalidResponse
 	}
 	for _, f := range offer.Files[:at.File] {
 		s.sent += f.Size
@@ -150,25 +150,25 @@ func (s *sender) send(ctx context.Context) error {
 		}
 		offset = 0
 	}
-	if p, err = s.answer(idleTimeout); err != nil {
+	if p, err = s.response(idleTimeout); err != nil {
 		return err
 	}
 	if !p.Done {
-		return errInvalidAnswer
+		return errInvalidResponse
 	}
 	return nil
 }
 
-// cause returns the reason for a failed transfer. If a write failed, it is the
-// refusal of the receiver, if there is one. If this member's disk failed, the
-// receiver is told.
+// cause returns the best explanation for a transfer that failed with err: the receiver's
+// refusal if one arrives, or else err. If the local snapshot could not be read, cause
+// reports that to the receiver.
 func (s *sender) cause(err error) error {
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrStorage) {
 		_ = s.stream.send(packet{Failed: err.Error()})
 		return err
 	}
-	_, answer := s.answer(time.Second)
-	if refusal, ok := errors.AsType[*Refusal](answer); ok {
+	_, response := s.response(time.Second)
+	if refusal, ok := errors.AsType[*Refusal](response); ok {
 		return refusal
 	}
 	return err
@@ -211,8 +211,8 @@ func (s *sender) sendFile(ctx context.Context, f File, offset int64) error {
 	return nil
 }
 
-// chunkSize returns the size limit of a chunk. It is so small that the receiver
-// gets one every quarter of a second if the rate is limited.
+// chunkSize returns the maximum size of a chunk. With a rate limit, chunks are small
+// enough that four are sent per second.
 func (s *sender) chunkSize() int64 {
 	if s.opt.Limit == nil || s.opt.Limit.Limit() == rate.Inf {
 		return blockSize

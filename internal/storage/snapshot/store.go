@@ -130,9 +130,8 @@ func (s *Store) acquireLocked(snap *Snapshot) func() {
 	})
 }
 
-// Prune deletes all snapshots except the newest ones, of which it keeps the given
-// number but at least one, and those that are acquired. It also deletes a partly
-// received snapshot that is not newer than the newest one.
+// Prune deletes old snapshots. It keeps the newest max(keep, 1) snapshots, and all that
+// are acquired. It also deletes a partly received snapshot that is outdated.
 func (s *Store) Prune(keep int) error {
 	var old []*Snapshot
 	s.mu.Lock()

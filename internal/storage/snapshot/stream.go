@@ -28,8 +28,8 @@ type packet struct {
 	Wait    bool      `json:"wait,omitempty"`    // from the receiver: it is still working
 }
 
-// position is a place in the data of a snapshot: the files before the one with the
-// index File are complete, and Offset bytes of that one are there.
+// position is the point at which a transfer resumes: byte Offset of the file with index
+// File in the manifest.
 type position struct {
 	File   int   `json:"file"`
 	Offset int64 `json:"offset"`
@@ -94,8 +94,9 @@ func (s *stream) receiveChunk(limit int) ([]byte, error) {
 	return b, nil
 }
 
-// whileWaiting calls f and sends "wait" regularly until f has returned.
-func (s *stream) whileWaiting(f func() error) error {
+// withKeepalive calls f, and sends "wait" packets while f runs so that the sender does
+// not time out.
+func (s *stream) withKeepalive(f func() error) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	done := make(chan struct{})
