@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// Mode says which unsynced changes an image contains.
+// Mode selects which unsynced changes survive a simulated power failure.
 type Mode int
 
 const (
 	None   Mode = iota // nothing that wasn't synced
 	All                // everything
-	Prefix             // of each file its first writes, of all names the first changes, cut at random
-	Random             // any of them: writes by sector, names one by one
+	Prefix             // a random prefix of each file's writes, and of the changes to directories
+	Random             // a random subset of the written sectors and of the changes to directories
 	Torn               // as Random, and sectors may be torn at any byte
 	modes
 )
@@ -49,8 +49,8 @@ func (f *FS) Kill() *FS {
 	return img
 }
 
-// crasher makes one image. It never iterates over its maps, so that the result
-// depends only on the seed.
+// crasher computes the state of the disk after one crash. It never iterates over its
+// maps, so that the result depends only on the seed.
 type crasher struct {
 	mode   Mode
 	rng    *rand.Rand
@@ -90,7 +90,8 @@ func (c *crasher) keep(n int) int {
 
 func (c *crasher) coin() bool { return c.rng.IntN(2) == 0 }
 
-// partial reports whether each unsynced change survives on its own.
+// partial reports whether unsynced sectors survive or are lost independently of each
+// other.
 func (c *crasher) partial() bool { return c.mode == Random || c.mode == Torn }
 
 func (c *crasher) names(n *node) []dirent {
@@ -198,9 +199,9 @@ type Image struct {
 	Name string // which it is: the Mode and the seed, or "killed"
 }
 
-// Images returns different disks that may be found after a crash now. One has
-// nothing that was not synced, one has everything, and draws of each other mode are
-// random, depending on the seed. The last is the result of [FS.Kill].
+// Images returns several states that the disk could be in after a crash now: one each
+// for the modes None and All, up to draws random ones for each other mode, and last the
+// result of [FS.Kill].
 func (f *FS) Images(seed uint64, draws int) []Image {
 	var images []Image
 	seen := map[string]bool{}

@@ -93,7 +93,7 @@ func (f *FS) rebind(name string, n *node) change {
 	return change{id: f.id(), set: []dirent{{name, n}}}
 }
 
-// create makes an empty file. An existing file loses its name to it.
+// create makes an empty file, which replaces any existing file of that name.
 func (f *FS) create(op, name string) (*node, error) {
 	dir, base, err := f.parent(op, name)
 	if err != nil {

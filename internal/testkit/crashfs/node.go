@@ -45,8 +45,8 @@ type dirent struct {
 type change struct {
 	set []dirent
 	id  int64 // ascending over the whole FS
-	// The other directory of a rename across two, which has a change of the
-	// same id: they live and die together.
+	// For a rename between two directories, other is the second directory. It has a change
+	// with the same id; either both changes survive a crash or neither.
 	other *node
 }
 

@@ -131,7 +131,7 @@ func (s *Etcd) revoke(id int64) (*Etcd, string) {
 	return next, text
 }
 
-// writing is a store during a write request.
+// writing collects the changes of one request to the model.
 type writing struct {
 	s      *Etcd
 	keys   map[string]KeyValue // copied from the store before the first change

@@ -153,9 +153,8 @@ func happened[T recorded](all []T) (ops []T, err error) {
 // ones.
 const maxShown = 30
 
-// check returns an error unless there is an order of the operations that the model
-// allows. The error ends with the first operation for which there is none:
-// operations that are called later have no influence.
+// check returns an error unless the operations are linearizable under the model. The
+// error lists the operations up to the first one that violates linearizability.
 func check[T recorded](model porcupine.Model, ops []T, patience time.Duration) error {
 	search := func(n int) porcupine.CheckResult {
 		history := make([]porcupine.Operation, n)

@@ -78,9 +78,9 @@ func ephemeral() portRange {
 	r := portRange{32768, 65535}
 	b, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
 	if err == nil {
-		var said portRange
-		if _, err := fmt.Sscan(string(b), &said.low, &said.high); err == nil {
-			r = said
+		var configured portRange
+		if _, err := fmt.Sscan(string(b), &configured.low, &configured.high); err == nil {
+			r = configured
 		}
 	}
 	return r

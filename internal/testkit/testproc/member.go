@@ -41,8 +41,8 @@ func (m *Member) MusterArgs(all []*Member) []string {
 	return append(args, "--seeds="+strings.Join(seeds, ","))
 }
 
-// EtcdArgs returns the same arguments for etcd. scheme is http, or https if the
-// clients use TLS.
+// EtcdArgs is like MusterArgs, but returns arguments for etcd. scheme is http, or https
+// if the clients use TLS.
 func (m *Member) EtcdArgs(scheme string, all []*Member) []string {
 	list := make([]string, len(all))
 	for i, o := range all {

@@ -36,20 +36,19 @@ func Muster(t testing.TB) string {
 	return filepath.Join(programs, "muster")
 }
 
-// buildMuster reads the source files of the command, so that go test notices
-// when a cached test result belongs to an older program. Go test only notices
-// files that are read while a test runs. For the packages below the command,
-// callers of Muster import package server.
+// buildMuster builds the command once. It first reads the command's source files,
+// because go test discards a cached result only if a file that the test read or imported
+// has changed. Callers of Muster cover the other packages by importing package server.
 var buildMuster = sync.OnceValue(func() error {
 	const source = "../../cmd/muster"
-	files, err := filepath.Glob(source + "/*.go")
+	err := filepath.WalkDir(source, func(path string, _ os.DirEntry, err error) error {
+		if err == nil && filepath.Ext(path) == ".go" {
+			_, err = os.ReadFile(path)
+		}
+		return err
+	})
 	if err != nil {
 		return err
-	}
-	for _, f := range files {
-		if _, err := os.ReadFile(f); err != nil {
-			return err
-		}
 	}
 	return Build(context.Background(), ".", filepath.Join(programs, "muster"), source)
 })
