@@ -150,7 +150,7 @@ func TestTLSOnThePort(t *testing.T) {
 	if code, body, err := getOver(t, "http://"+strings.TrimPrefix(url, "https://")+"/health", nil, false); err != nil || code != 400 || !strings.Contains(body, "https://") {
 		t.Errorf("a client in plain text hears %d %q %v", code, body, err)
 	}
-	log.until(t, "a client speaks plain text, and this port TLS")
+	log.until(t, "a client connected without TLS")
 	other := testcert.New(t, "another ca")
 	if err := putOver(t, url, clientConfig(t, other.File, nil), 300*time.Millisecond); err == nil {
 		t.Error("a client that knows another authority writes")
@@ -178,7 +178,7 @@ func TestTLSOnAPlainPortIsLogged(t *testing.T) {
 	if _, _, err := getOver(t, "https://"+s.ClientAddr()+"/health", nil, false); err == nil {
 		t.Error("a plain port answers TLS")
 	}
-	log.until(t, "a client speaks TLS, and this port plain text")
+	log.until(t, "a client connected with TLS")
 }
 
 func TestClientCertificates(t *testing.T) {

@@ -83,7 +83,7 @@ type chunkEntry struct {
 	err   error
 }
 
-// These constants, with Limits.events and Limits.bytes, bound the memory
+// These constants, with Limits.Events and Limits.Bytes, bound the memory
 // of the cache.
 const (
 	maxChunks       = 4

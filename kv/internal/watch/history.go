@@ -30,7 +30,7 @@ func defaultLimits() Limits {
 	}
 }
 
-// result is the result of one search for the events of a watch.
+// result holds the events that one search has found for a watch.
 type result struct {
 	events    []*event
 	through   int64         // events contains everything for the watch up to this revision
@@ -205,8 +205,8 @@ func (r *historyReader) addChunk(c *chunk, from mvcc.Revision) (more bool, err e
 	return r.endOfChunk(c, n), nil
 }
 
-// endOfChunk is called at the end of a chunk, where the events from the n-th on
-// were not selected. more is false if the result ends here.
+// endOfChunk counts the events of c from index n on as scanned, and reports whether the
+// search continues with the next chunk.
 func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	r.scanned += len(c.events) - n
 	// The result can end here only if the next revision is neither the one that the
@@ -270,11 +270,11 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 	return found, nil
 }
 
-// withPrevious calls give for each event, with the previous version of its key
+// withPrevious calls emit for each event, with the previous version of its key
 // before that revision. Like etcd, it leaves out previous versions that are
 // compacted. If previous versions make the batch too large, it removes the
 // remaining events from r.
-func (h *Hub) withPrevious(r *result, give func(*mvccpb.Event)) error {
+func (h *Hub) withPrevious(r *result, emit func(*mvccpb.Event)) error {
 	db, err := h.acquire()
 	if err != nil {
 		return err
@@ -296,9 +296,9 @@ func (h *Hub) withPrevious(r *result, give func(*mvccpb.Event)) error {
 		// may have been purged. The check is also needed for cached versions that
 		// were compacted since they were read.
 		if _, compacted := db.Revisions(); e.Main-1 < compacted {
-			give(e.message())
+			emit(e.message())
 		} else {
-			give(e.withPrev.Load())
+			emit(e.withPrev.Load())
 		}
 		prev := e.withPrev.Load().GetPrevKv()
 		size += e.size() + len(prev.GetKey()) + len(prev.GetValue())

@@ -135,7 +135,8 @@ func (h *Hub) dispatch() {
 	h.tail.last = last
 }
 
-// addDue adds the revision of e to the watch if it selects e.
+// addDue records that w has an undelivered event at the revision of e, unless w filters
+// e out.
 func (h *Hub) addDue(w *watcher, e *event) {
 	if w.behind || e.Main < w.next || e.Deleted() && w.NoDelete || !e.Deleted() && w.NoPut {
 		return

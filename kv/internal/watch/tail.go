@@ -85,8 +85,7 @@ func (e *event) message() *mvccpb.Event {
 	return ev
 }
 
-// tail keeps the newest changes in memory: all of the revisions after dropped, up
-// to and including last.
+// tail keeps the newest changes in memory: every revision r with dropped < r <= last.
 type tail struct {
 	commits       []*commit
 	bytes         int
@@ -126,9 +125,8 @@ func (t *tail) eventsAt(rev int64) iter.Seq[*event] {
 	}
 }
 
-// since returns commits that contain the revisions from rev on, and the last
-// revision that they cover. It stops after the commit with which there are at least
-// this many events.
+// since returns the commits from revision rev on, and the last revision that they cover.
+// It stops once the commits hold at least the given number of events.
 func (t *tail) since(rev int64, events int) (commits []*commit, through int64) {
 	i := t.indexOf(rev)
 	j, n := i, 0

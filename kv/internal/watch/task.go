@@ -92,7 +92,8 @@ func (h *Hub) task(w *watcher) (task, bool) {
 	return t, true
 }
 
-// dueTask returns the events of as many due revisions as fit into a batch.
+// dueTask returns a task with the events of the revisions in w.due, as many as fit into
+// one batch.
 func (h *Hub) dueTask(w *watcher) task {
 	t := task{events: w.group.scratch[:0]}
 	bytes := 0

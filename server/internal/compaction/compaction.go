@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Compactor compacts the history of a store at the same times as etcd. Every member
-// runs one, so that a new leader knows the revisions of the past, but only the
-// leader compacts.
+// Compactor compacts the history of a store on the same schedule as etcd. Only the
+// leader compacts, but every member runs a Compactor to record which revision was
+// current at which time, in case it becomes the leader.
 type Compactor struct {
 	Period    time.Duration // keeps the revisions of this time, or
 	Revisions int64         // keeps this number of revisions
@@ -63,8 +63,8 @@ func (c *Compactor) Run(ctx context.Context) {
 	}
 }
 
-// compact reports whether the history is compacted up to rev, by this member or
-// another.
+// compact proposes a compaction up to rev if this member is the leader. It reports
+// whether the history is now compacted up to rev.
 func (c *Compactor) compact(ctx context.Context, rev int64) bool {
 	if _, compacted := c.Store.Revision(); compacted >= rev {
 		return true

@@ -20,7 +20,7 @@ type InProcess struct {
 	calls    atomic.Int64 // unary calls in flight
 }
 
-// bufferBytes is how much the connection holds in each direction.
+// bufferBytes is the size of the connection's buffer in each direction.
 const bufferBytes = 256 << 10
 
 // NewInProcess returns an open connection.

@@ -30,8 +30,8 @@ func IsWebSocket(r *http.Request) bool {
 		httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "websocket")
 }
 
-// MessageTimeout bounds how long a client may take to send a message, for methods
-// that take one.
+// MessageTimeout is how long a client may take to send the request of a method that is
+// not a stream.
 const MessageTimeout = 20 * time.Second
 
 // invalidTimeout is how long a stream goes on after a message that can't be decoded,
@@ -39,9 +39,9 @@ const MessageTimeout = 20 * time.Second
 // which ignores all later messages of the client.
 const invalidTimeout = time.Second
 
-// serveWebSocket serves a client that can't read a response while it sends a
-// request, as browsers can't. The client's messages together are the body of one
-// request, and each line of the response is a message.
+// serveWebSocket serves one method of the API over a WebSocket, which browsers need for
+// streams in both directions. The client's messages form the body of one request, and
+// each line of the response is sent as a message.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	if !g.addSocket() {
 		http.Error(w, "This member is stopping: use another one.", http.StatusServiceUnavailable)
@@ -140,9 +140,9 @@ func receive(ctx context.Context, conn *websocket.Conn, body *io.PipeWriter, str
 	}
 }
 
-// receiveMessage writes the next message as a line. It reads the message even if the
-// body is closed, to get at pings and at the end of the WebSocket. It returns false
-// at that end.
+// receiveMessage copies the next message to body as one line. It returns false when the
+// WebSocket has ended. It reads the message even if body is closed, so that later ping
+// and close frames are still handled.
 func receiveMessage(ctx context.Context, conn *websocket.Conn, body io.Writer) bool {
 	_, r, err := conn.Reader(ctx)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// RequestType is the first byte of a request between members, whose releases may differ. It
-// must never change.
+// RequestType is the first byte of a hash request between members. It must never change,
+// because members may run different releases.
 const RequestType = 'h'
 
 // request asks another member for the hash of its keys.
@@ -31,14 +31,14 @@ type response struct {
 	Gone      bool   `json:"gone,omitempty"`   // the member has compacted the revision
 }
 
-// Store is the part of a *kv.Store that is read.
+// Store has the method of *kv.Store that this package uses.
 type Store interface {
 	// HashKV returns the hash of the keys as of a revision; 0 stands for the current one.
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
 }
 
-// Respond returns the response to a request of another member's [Checker], which is given
-// without its first byte.
+// Respond handles a hash request from another member's [Checker]. req is the request
+// without the leading [RequestType].
 func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
 	var r request
 	if err := json.Unmarshal(req, &r); err != nil {
@@ -136,8 +136,9 @@ func (c *Checker) ask(ctx context.Context, id cluster.NodeID, own kv.KeysHash) *
 	return nil
 }
 
-// differing returns what [Checker.Check] does, for one comparison. hashes has one
-// element for each member, nil if its hash isn't known.
+// differing returns the members whose hash differs from the majority's, or the ID 0 if
+// hashes differ and none has a majority. hashes[i] is the hash of members[i], or nil if
+// it is unknown.
 func differing(members []cluster.MemberStatus, hashes []*uint32) (out []cluster.NodeID) {
 	count := map[uint32]int{}
 	for _, h := range hashes {

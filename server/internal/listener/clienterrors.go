@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// SpeaksTLS begins the response to a plain HTTP request on a port that speaks TLS.
+// SpeaksTLS is the start of the error text that a plain HTTP request gets on a TLS port.
 const SpeaksTLS = "This port speaks TLS"
 
 // clientErrors logs clients that can't be served because of the protocol that they
@@ -42,7 +42,7 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 	switch {
 	case errors.As(err, &plain):
 		e.plainToTLS.Do(func() {
-			e.log.Warn("a client speaks plain text, and this port TLS: it is to use https://", "from", from, "addr", c.LocalAddr().String())
+			e.log.Warn("a client connected without TLS, but this port requires TLS: use https:// in the client", "from", from, "addr", c.LocalAddr().String())
 		})
 		if isHTTP1(string(plain.RecordHeader[:])) {
 			_, _ = io.WriteString(secure.NetConn(), "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n"+SpeaksTLS+": use https://\n")
@@ -54,12 +54,12 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 	}
 }
 
-// check logs a client that speaks TLS to a port without TLS. read is how its connection
-// begins.
+// check logs a warning if a client starts a TLS handshake on a port without TLS. read
+// holds the first bytes of the connection.
 func (e *clientErrors) check(c net.Conn, read []byte) {
 	if TLSState(c) == nil && strings.HasPrefix(string(read), "\x16\x03") { // a TLS record with a handshake
 		e.tlsToPlain.Do(func() {
-			e.log.Warn("a client speaks TLS, and this port plain text: it is to use http://, or give this server --tls-cert and --tls-key", "from", c.RemoteAddr().String(), "addr", c.LocalAddr().String())
+			e.log.Warn("a client connected with TLS, but this port has no TLS: use http:// in the client, or give this server --tls-cert and --tls-key", "from", c.RemoteAddr().String(), "addr", c.LocalAddr().String())
 		})
 	}
 }

@@ -22,8 +22,8 @@ type conn struct {
 	frameLeft int // bytes until the next frame begins
 }
 
-// httpWrite is how much of a response over HTTP is written before it is counted, in
-// bytes. So a large response to a slow client is seen to make progress.
+// httpWrite is the maximum size in bytes of one write to an HTTP connection. Small
+// writes keep the byte count growing while a slow client receives a large response.
 const httpWrite = 16 << 10
 
 // Read implements net.Conn.

@@ -58,8 +58,8 @@ type Splitter struct {
 	sniffed map[net.Conn]struct{} // connections whose protocol is not known yet
 }
 
-// Split starts to accept connections on ports, at least one, and closes them when it is
-// closed itself.
+// Split returns a Splitter that accepts connections from ports, which must not be empty.
+// Closing the Splitter closes the ports.
 func Split(cfg Config, ports ...net.Listener) *Splitter {
 	s := &Splitter{
 		GRPC: newQueue(ports[0].Addr()), HTTP: newQueue(ports[0].Addr()),
@@ -90,7 +90,7 @@ func (s *Splitter) Close() error {
 	return s.err
 }
 
-// CloseAll closes listeners. It is no error if one is closed already.
+// CloseAll closes listeners. It is not an error if one is closed already.
 func CloseAll(ls []net.Listener) error {
 	var errs []error
 	for _, l := range ls {
@@ -178,8 +178,8 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 	return out, s.HTTP, nil
 }
 
-// readPreface reads while the bytes could be those of an HTTP/2 preface. If a
-// connection ends early, package http answers what was read.
+// readPreface reads until it has the whole HTTP/2 preface, or a byte that differs from
+// it. A connection that ends within the preface is treated as HTTP/1.
 func readPreface(c net.Conn) (read []byte, isHTTP2 bool, err error) {
 	if err := c.SetReadDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return nil, false, err

@@ -15,12 +15,12 @@ import (
 )
 
 // Calls counts the calls of each gRPC method. The metrics are those of
-// go-grpc-middleware, which etcd uses. To count a call takes no lock and no memory.
+// go-grpc-middleware, which etcd uses. Counting a call neither locks nor allocates.
 type Calls struct {
 	methods map[string]*method // by full name; not changed while the server runs
 
 	started, handled, received, sent *prometheus.CounterVec
-	seconds                          *prometheus.HistogramVec // nil: not asked for
+	seconds                          *prometheus.HistogramVec // nil without extensive metrics
 	requests                         *prometheus.HistogramVec
 	readonlyTxns                     Outcomes
 	isReadonly                       func(*pb.TxnRequest) bool
@@ -37,7 +37,7 @@ type method struct {
 	unary                   bool
 	started, received, sent prometheus.Counter
 	handled                 [int(codes.Unauthenticated) + 1]prometheus.Counter
-	seconds                 prometheus.Observer // nil: not asked for
+	seconds                 prometheus.Observer // nil without extensive metrics
 	requests                *Outcomes           // nil: etcd doesn't measure such requests
 }
 

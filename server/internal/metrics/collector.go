@@ -12,8 +12,7 @@ import (
 	"github.com/musterhq/muster/server/internal/listener"
 )
 
-// Source is where the metrics come from that are read only when Prometheus asks. All
-// fields are required.
+// Source provides the values that are read at each scrape. All fields are required.
 type Source struct {
 	Node      Node
 	Store     Store
@@ -24,14 +23,14 @@ type Source struct {
 	MusterVersion, EtcdVersion, EtcdClusterVersion string
 }
 
-// Node is the part of a *muster.Node that is read.
+// Node has the methods of *muster.Node that the metrics use.
 type Node interface {
 	Status() *cluster.Status
 	Why() []event.Reason
 	Traffic() []cluster.Traffic
 }
 
-// Store is the part of a *kv.Store that is read.
+// Store has the methods of *kv.Store that the metrics use.
 type Store interface {
 	Revision() (current, compacted int64)
 	Counts() kv.Counts
@@ -44,8 +43,8 @@ type collector struct {
 	from Source
 }
 
-// Describe implements prometheus.Collector. It describes nothing, which is allowed:
-// so each metric is written down once, in Collect.
+// Describe implements prometheus.Collector. It sends no descriptors, which makes this an
+// unchecked collector, so each metric is defined only in Collect.
 func (c *collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -136,7 +135,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		reasons[r.Code]++
 	}
 	for code, n := range reasons {
-		gauge("muster_why", "How many reasons of this code the member gives for what it waits for.", float64(n), "code", code)
+		gauge("muster_why", "Number of reasons with this code that `muster why` currently reports.", float64(n), "code", code)
 	}
 }
 

@@ -1,6 +1,5 @@
-// Package middleware holds what every HTTP request passes before its handler: checks
-// of the host name and of the web site that a request comes from, and a deadline for
-// its body.
+// Package middleware wraps the server's HTTP handlers. It checks the Host and Origin of
+// each request, and sets a deadline for its body.
 package middleware
 
 import (
@@ -13,8 +12,8 @@ import (
 	"github.com/musterhq/muster/server/internal/gateway"
 )
 
-// Access refuses requests by the host name that they are sent to, and by the web
-// site whose page sends them. It does not look at certificates, users and passwords.
+// Access is a handler that refuses requests whose Host or Origin header is not allowed.
+// It does not check certificates, users or passwords.
 type Access struct {
 	origins   []string                    // of web sites; "*" stands for all
 	hosts     []string                    // that plain-text requests may be sent to; "*" or none: all
@@ -22,10 +21,10 @@ type Access struct {
 	next      http.Handler
 }
 
-// NewAccess returns a handler that passes requests on to next. Pages of the web
-// sites in origins may send requests, except under /v1/ and /debug/. Requests in
-// plain text must be sent to one of hosts. It fails if origins holds something that
-// is no origin.
+// NewAccess returns a handler that passes allowed requests on to next. Cross-origin
+// requests are allowed from origins, except under /v1/ and /debug/. Requests without TLS
+// must have one of hosts in their Host header. NewAccess returns an error if an origin
+// is malformed.
 func NewAccess(origins, hosts []string, next http.Handler) (*Access, error) {
 	a := &Access{origins: origins, hosts: hosts, next: next}
 	if slices.Contains(origins, "*") {
@@ -48,7 +47,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = "/v3/" + rest
 	}
 	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
-		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. A web site that has its own name\npoint here is kept out by that (DNS rebinding). Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
+		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\nDNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
 		return
 	}
 	origin := r.Header.Get("Origin")
@@ -58,7 +57,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		protected = http.NewCrossOriginProtection() // trusts no web site
 	}
 	if protected != nil && fromOtherSite(protected, r) {
-		http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s), which may change nothing here; see --cors.", origin), http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s), which is not allowed to make changes; see --cors.", origin), http.StatusForbidden)
 		return
 	}
 	if protected == nil && gateway.IsWebSocket(r) && fromOtherSite(http.NewCrossOriginProtection(), r) {
@@ -66,7 +65,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// of any web site must not use the browser's cookies or certificate.
 		r.Header.Del("Cookie")
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-			http.Error(w, fmt.Sprintf("This WebSocket is opened by a page of another web site (%s), with a certificate of the browser's. Name the site in --cors if it is to.", origin), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("This WebSocket is opened by a page of another web site (%s), with the browser's client certificate. To allow that, add the site to --cors.", origin), http.StatusForbidden)
 			return
 		}
 	}

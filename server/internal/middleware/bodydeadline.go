@@ -76,7 +76,7 @@ func (b *timedBody) Read(p []byte) (int, error) {
 		// The whole body was read. Package http removes the deadline then, because it
 		// continues to read to notice when the client disconnects.
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		err = fmt.Errorf("the request comes too slowly: %d bytes of its body in %v", b.read, time.Since(b.started).Round(time.Second))
+		err = fmt.Errorf("the request arrives too slowly: %d bytes of its body in %v", b.read, time.Since(b.started).Round(time.Second))
 	default:
 		b.setDeadline()
 	}

@@ -65,17 +65,16 @@ func (q *Quota) Limit() int64 { return q.limit }
 
 // Reclaim implements etcdapi.Quota.
 func (q *Quota) Reclaim(ctx context.Context) error {
-	if !q.short(q.measure()) {
+	if !q.lowOnSpace(q.measure()) {
 		return nil
 	}
 	defer q.measure()
 	return q.store.Reclaim(ctx)
 }
 
-// short reports whether space is to be reclaimed. Each condition can hold without
-// the others: refused requests never get into the store, and operators disarm the
-// alarm.
-func (q *Quota) short(used int64) bool {
+// lowOnSpace reports whether space should be reclaimed: the store is at its limit, the
+// last refused request would still not fit, or the NOSPACE alarm is raised.
+func (q *Quota) lowOnSpace(used int64) bool {
 	return used+q.refused.Load() >= q.limit || slices.ContainsFunc(q.store.Alarms(), func(a *pb.AlarmMember) bool {
 		return a.GetAlarm() == pb.AlarmType_NOSPACE
 	})
@@ -93,7 +92,7 @@ const (
 // called about once a second, by one goroutine.
 func (q *Quota) Check(ctx context.Context, now time.Time) (exceeded bool) {
 	used := q.measure()
-	if !q.short(used) {
+	if !q.lowOnSpace(used) {
 		q.pause = 0
 		return false
 	}
