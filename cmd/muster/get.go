@@ -24,8 +24,8 @@ type getAnswer struct {
 	KVs      []keyValue `json:"kvs"`
 }
 
-// keyValue is a key with its value. Texts that are not valid UTF-8 are in the base64
-// fields.
+// keyValue is a key with its value. A key or value that is not valid UTF-8 is in the
+// base64 field instead.
 type keyValue struct {
 	Key            string `json:"key"`
 	KeyBytes       []byte `json:"key_base64,omitempty"`

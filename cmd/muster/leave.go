@@ -30,7 +30,7 @@ To stop a node that remains a member, send SIGTERM to it instead.`,
 	return cmd
 }
 
-// belowFloorFlag registers a flag of the commands that remove members.
+// belowFloorFlag adds the flag --below-floor to cmd.
 func belowFloorFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("below-floor", false, "remove the member even if fewer voters than the minimum are left; a quorum must be left in any case")
 }

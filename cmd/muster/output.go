@@ -74,8 +74,8 @@ type session struct {
 	*output
 }
 
-// clientCommand gives cmd the flags of a client, and makes it call run with a client. The
-// context ends after --timeout.
+// clientCommand adds the flags for connecting to a member to cmd, and makes cmd call
+// run. The context of run ends after --timeout.
 func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s *session, args []string) error) *cobra.Command {
 	return a.commandWith(client.New(cmd.Flags()), cmd, run)
 }

@@ -10,8 +10,8 @@ import (
 func (a *app) promoteCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "promote ID|NAME",
-		Short: "Allow a learner to vote that was added with `etcdctl member add --learner`",
-		Long: `Allow a learner to vote that was added with ` + "`etcdctl member add --learner`" + `. All other
+		Short: "Promote a learner that was added with `etcdctl member add --learner`",
+		Long: `Promote a learner that was added with ` + "`etcdctl member add --learner`" + `. All other
 learners are promoted automatically.
 
 The command is refused, with the reason, if the learner is not ready. If the

@@ -31,9 +31,9 @@ member. If the majority still runs, use ` + "`muster remove`" + ` to remove lost
 	return cmd
 }
 
-// stoppedCommand gives cmd the flags for the data directory of a stopped member, and makes
-// it call run.
-func (a *app) stoppedCommand(cmd *cobra.Command, run func(dir string, out *output) error) *cobra.Command {
+// offlineCommand sets up a command that works on the data directory of a stopped member.
+// It adds the flags --data-dir and --output to cmd, and makes cmd call run.
+func (a *app) offlineCommand(cmd *cobra.Command, run func(dir string, out *output) error) *cobra.Command {
 	cmd.Args = noArgs
 	dir := cmd.Flags().String("data-dir", "", "data directory of the stopped member")
 	out := a.newOutput(cmd.Flags())
@@ -47,7 +47,7 @@ func (a *app) stoppedCommand(cmd *cobra.Command, run func(dir string, out *outpu
 }
 
 func (a *app) inspectCommand() *cobra.Command {
-	return a.stoppedCommand(&cobra.Command{
+	return a.offlineCommand(&cobra.Command{
 		Use:   "inspect --data-dir DIR",
 		Short: "Show what the data directory of a stopped member contains; changes nothing",
 	}, func(dir string, out *output) error {
@@ -62,7 +62,7 @@ func (a *app) inspectCommand() *cobra.Command {
 func (a *app) forceNewCommand() *cobra.Command {
 	var opt muster.ForceNewOptions
 	var yes bool
-	cmd := a.stoppedCommand(&cobra.Command{
+	cmd := a.offlineCommand(&cobra.Command{
 		Use:   "force-new --data-dir DIR (--cluster NAME | --yes)",
 		Short: "Re-form the cluster from one stopped member; all other members are given up",
 		Long: `Re-form the cluster from the stopped member with this data directory, after the

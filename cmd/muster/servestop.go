@@ -13,18 +13,19 @@ import (
 )
 
 const (
-	// stopTime limits the transfer of leadership and the requests in flight.
+	// stopTime is how long a stopping member has to transfer leadership and to finish the
+	// requests in flight.
 	stopTime = 5 * time.Second
-	// closeTime limits how long the files may take to close after that. Together they
-	// are less than the 10 s after which Docker kills a container.
+	// closeTime is how long the member then has to close its files. The sum of both is less
+	// than the 10 s after which Docker kills a container.
 	closeTime = 3 * time.Second
-	// printTime limits how long it may take to print why the process ends by force.
+	// printTime is how long exitLate waits for its error message to be written.
 	printTime = 500 * time.Millisecond
 )
 
-// stopSignals returns a channel that receives a value for each SIGINT and SIGTERM. It
-// calls late, unless late is nil, if the process still runs long after the first signal.
-// Call ignore when everything has stopped.
+// stopSignals returns a channel that receives a value for each SIGINT and SIGTERM. If
+// the process still runs stopTime+closeTime after the first signal, late is called,
+// unless it is nil. The caller must call ignore to stop listening for signals.
 func (a *app) stopSignals(late func()) (signals <-chan struct{}, ignore func()) {
 	in := a.signals
 	if in == nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// statusEvery is how often the status for systemd is updated.
-const statusEvery = time.Second
+// statusInterval is how often the status for systemd is updated.
+const statusInterval = time.Second
 
 // newNotifier returns the connection to systemd, or nil if this process is not a service
 // of Type=notify.
@@ -40,7 +40,7 @@ func report(ctx context.Context, to *systemd.Notifier, srv *server.Server, log *
 	if to == nil {
 		return
 	}
-	ticker := time.NewTicker(statusEvery)
+	ticker := time.NewTicker(statusInterval)
 	defer ticker.Stop()
 	send, sent := to.Status, ""
 	for {
@@ -69,10 +69,10 @@ func statusText(srv *server.Server) string {
 	return strings.Join(waits, "; ")
 }
 
-// aliveness returns a check for systemd's watchdog, which restarts a service that fails
-// it. The check fails if the event loop does not respond although the disk works: write
-// must return when the disk has accepted data. A restart would not help a member that
-// lost its quorum or whose disk has stalled.
+// aliveness returns the health check for systemd's watchdog. The check fails, and
+// systemd restarts the member, only if the event loop hangs while the disk works: a
+// restart would not help against a stalled disk. responds probes the event loop. write
+// probes the disk, and blocks while the disk is stalled.
 func aliveness(responds func(context.Context) error, write func()) func(context.Context) error {
 	written := make(chan struct{}) // closed when the last write has returned
 	close(written)

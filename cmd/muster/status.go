@@ -95,9 +95,9 @@ func memberNotes(m server.MemberLine, replacement string) string {
 	return strings.Join(notes, "; ")
 }
 
-// replacementNote returns a note if a member lost its disk, or is the new member in the
-// place of one that did. Both have the same name. The map has for each member the one
-// that it replaces, or 0.
+// replacementNote returns the note that tells a member that lost its disk from its
+// replacement, which has the same name. It returns "" for other members. replaces maps
+// each member to the member that it replaces, or to 0.
 func replacementNote(id cluster.NodeID, replaces map[cluster.NodeID]cluster.NodeID) string {
 	for other, old := range replaces {
 		if old == id {

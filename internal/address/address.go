@@ -21,9 +21,9 @@ type Address struct {
 // ErrForm is returned for text without a port, or that is not an address.
 var ErrForm = errors.New("is not host:port")
 
-// Parse reads host:port. Spaces around it, http:// or https:// before it and a
-// slash after it are allowed, as in etcd's settings. Errors continue a sentence
-// that begins with the address.
+// Parse parses host:port. As in etcd's settings, it allows surrounding spaces, a leading
+// http:// or https://, and a trailing slash. The text of an error is meant to follow the
+// address, as in: "a" is not host:port.
 func Parse(s string) (Address, error) {
 	s = strings.TrimSpace(s)
 	scheme, rest, ok := strings.Cut(s, "://")
@@ -32,7 +32,7 @@ func Parse(s string) (Address, error) {
 	}
 	a := Address{Scheme: strings.ToLower(scheme)}
 	if ok && a.Scheme != "http" && a.Scheme != "https" {
-		return a, fmt.Errorf("begins with %s://; want host:port, with http:// or https:// before it if you like", scheme)
+		return a, fmt.Errorf("begins with %s://; want host:port, optionally after http:// or https://", scheme)
 	}
 	rest = strings.TrimSuffix(rest, "/")
 	if strings.ContainsAny(rest, "/?#") {
@@ -77,8 +77,8 @@ func validPort(s string) bool {
 // String returns host:port.
 func (a Address) String() string { return net.JoinHostPort(a.Host, a.Port) }
 
-// Lower returns a with the host in small letters. Names are the same in capital
-// letters (RFC 4343); the zone of an IPv6 address is not.
+// Lower returns a with its host name in lower case, because names are case-insensitive
+// (RFC 4343). An IP address is unchanged: the zone of an IPv6 address is case-sensitive.
 func (a Address) Lower() Address {
 	if _, err := netip.ParseAddr(a.Host); err != nil {
 		a.Host = strings.ToLower(a.Host)

@@ -41,7 +41,7 @@ func TestParseNamesTheFault(t *testing.T) {
 		"http://a:2380/members": "has a path; want host:port alone",
 		"a:2380?x=1":            "has a path; want host:port alone",
 		"http://me:pw@a:2380":   "has a user name; want host:port alone",
-		"ftp://a:2380":          "begins with ftp://; want host:port, with http:// or https:// before it if you like",
+		"ftp://a:2380":          "begins with ftp://; want host:port, optionally after http:// or https://",
 	} {
 		if got, err := Parse(in); err == nil || err.Error() != want {
 			t.Errorf("%q: %s, %v; want the error: %s", in, got, err, want)

@@ -49,9 +49,8 @@ func Decode(b []byte) (string, error) {
 	return plainSpaces(UnixLines(string(b))), nil
 }
 
-// plainSpaces replaces the other spaces that keyboards and word processors make: the
-// no-break space, the figure space, the narrow no-break space and the ideographic
-// space. Text in quotation marks that end on the same line stays as it is.
+// plainSpaces replaces no-break, figure and ideographic spaces, which word processors
+// insert, by ASCII spaces. It does not change text between quotation marks on one line.
 func plainSpaces(text string) string {
 	if !strings.ContainsAny(text, otherSpaces) {
 		return text
@@ -77,7 +76,7 @@ const otherSpaces = "\u00a0\u2007\u202f\u3000"
 
 var spaces = strings.NewReplacer("\u00a0", " ", "\u2007", " ", "\u202f", " ", "\u3000", " ")
 
-// CheckLine returns an error if a line is in another encoding than UTF-8.
+// CheckLine returns an error if a line is not UTF-8 text.
 func CheckLine(line string) error {
 	if strings.Contains(line, "\x00") {
 		return errors.New("there is a zero byte, as in UTF-16 without a byte order mark; save the file as UTF-8")
@@ -122,7 +121,7 @@ func Unmark(b []byte) ([]byte, error) {
 		return b, nil
 	}
 	if len(b)%2 != 0 {
-		return nil, errors.New("the file begins as UTF-16 does, but has an odd number of bytes; save it as UTF-8")
+		return nil, errors.New("the file has a UTF-16 byte order mark, but has an odd number of bytes; save it as UTF-8")
 	}
 	var units []uint16
 	for i := 2; i < len(b); i += 2 {
@@ -131,7 +130,7 @@ func Unmark(b []byte) ([]byte, error) {
 	return []byte(string(utf16.Decode(units))), nil
 }
 
-// UnixLines makes "\n" of the line endings "\r\n" and "\r".
+// UnixLines converts the line endings "\r\n" and "\r" to "\n".
 func UnixLines(text string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(text, "\r\n", "\n"), "\r", "\n")
 }

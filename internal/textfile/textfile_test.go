@@ -53,7 +53,7 @@ func TestReadSettingsNamesLineAndRemedy(t *testing.T) {
 	for content, want := range map[string]string{
 		"a: 1\r\nname: Zo\xeb\r\n":         "f:2: byte 0xeb is not UTF-8; save the file as UTF-8",
 		"a\x00:\x00 \x001\x00\n\x00":       "f:1: there is a zero byte, as in UTF-16 without a byte order mark; save the file as UTF-8",
-		"\xff\xfea":                        "f: the file begins as UTF-16 does, but has an odd number of bytes; save it as UTF-8",
+		"\xff\xfea":                        "f: the file has a UTF-16 byte order mark, but has an odd number of bytes; save it as UTF-8",
 		strings.Repeat("#", MaxSettings+1): "f has more than 1024 KiB, the limit for such a file",
 	} {
 		t.Chdir(t.TempDir())

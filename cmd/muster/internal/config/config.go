@@ -80,7 +80,7 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 				errs = append(errs, fmt.Errorf("environment variable %s=%q: %w", variable, env[variable], ValueError(err)))
 			}
 		default:
-			// Unknown variables are no errors: Kubernetes sets MUSTER_PORT and others
+			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
 			// if there is a service named muster.
 			if similar := Closest(name, known); similar != "" {
 				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?", variable, Variable(similar)))
@@ -172,8 +172,8 @@ func ReadYAML(path string) (*yaml.Node, error) {
 	return doc.Content[0], nil
 }
 
-// Scalar returns the value of a node in the form that flags have: the items of a list
-// are separated by commas. It reports false for other nodes.
+// Scalar returns a YAML scalar or list as the value of a flag, with commas between the
+// items of a list. It returns false for any other kind of node.
 func Scalar(n *yaml.Node) (string, bool) {
 	items := []*yaml.Node{n}
 	if n.Kind == yaml.SequenceNode {
@@ -198,8 +198,7 @@ func oneLine(f *pflag.Flag, value string) string {
 	return strings.Join(strings.FieldsFunc(value, func(r rune) bool { return r == '\n' || r == '\r' }), ",")
 }
 
-// ValueError returns what is wrong with the value of a flag, without pflag's text about
-// the flag.
+// ValueError strips pflag's "invalid argument for flag" prefix from err.
 func ValueError(err error) error {
 	var invalid *pflag.InvalidValueError
 	if errors.As(err, &invalid) && invalid.Unwrap() != nil {

@@ -14,10 +14,10 @@ import (
 // addrsFile is the name of the file that lists the members of a demo.
 const addrsFile = "demo.json"
 
-// ErrDirectory is the error for a directory that contains something else.
+// ErrDirectory is returned if the data directory has files that no demo has written.
 var ErrDirectory = errors.New("not the directory of a demo")
 
-// addrs has the name and the addresses of a member.
+// addrs holds the name and the addresses of a member.
 type addrs struct {
 	Name   string `json:"name"`
 	Client string `json:"client"` // host:port

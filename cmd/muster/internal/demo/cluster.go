@@ -18,7 +18,7 @@ import (
 // stopTime limits how long a member may take to stop.
 const stopTime = 5 * time.Second
 
-// demoCluster has the members of a demo, whether or not they run.
+// demoCluster holds the members of a demo, whether or not they run.
 type demoCluster struct {
 	dir     string
 	members []*member
@@ -153,7 +153,7 @@ func (c *demoCluster) close() error {
 	return errors.Join(errs...)
 }
 
-// view has the state of each member at one moment.
+// view holds the state of each member at one moment.
 type view []struct {
 	name, client string
 	state        string          // such as "leader", "follower (learner)" or "killed"

@@ -15,10 +15,11 @@ import (
 	"time"
 )
 
-// readyTime limits how long the members may take with [Options.ExitWhenReady].
+// readyTime is how long a demo with [Options.ExitWhenReady] waits for its members to
+// become ready.
 const readyTime = time.Minute
 
-// Options of [Run].
+// Options configures [Run].
 type Options struct {
 	Members       int
 	Dir           string // for the data; by default a temporary directory

@@ -79,7 +79,7 @@ func firstGlobal(addrs []net.Addr) string {
 }
 
 func (t *translator) clientAddresses() {
-	listen := t.urls("listen-client-urls", t.or("listen-client-urls", clientURL))
+	listen := t.urls("listen-client-urls", t.valueOr("listen-client-urls", clientURL))
 	advertise := listen[:min(len(listen), 1)]
 	if more := t.given["listen-client-http-urls"]; more != "" {
 		listen = slices.Concat(listen, t.urls("listen-client-http-urls", more))
@@ -112,8 +112,8 @@ func (t *translator) clientSecurity() {
 		t.ignore("there is no --cert-file", "client-cert-file", "client-key-file")
 	}
 	switch {
-	case ca == "" && !t.on("client-cert-auth"):
-	case !hasCert && !t.on("auto-tls"):
+	case ca == "" && !t.isTrue("client-cert-auth"):
+	case !hasCert && !t.isTrue("auto-tls"):
 		t.ignore("there is no --cert-file, so clients connect without TLS", "trusted-ca-file", "client-cert-auth")
 	case ca == "":
 		t.errorf("--client-cert-auth requires --trusted-ca-file with the certificate of the authority that signs the clients' certificates")
@@ -127,7 +127,7 @@ func (t *translator) clientSecurity() {
 // finds its cluster.
 func (t *translator) peers() {
 	failures := len(t.errs)
-	listen := t.urls("listen-peer-urls", t.or("listen-peer-urls", peerURL))
+	listen := t.urls("listen-peer-urls", t.valueOr("listen-peer-urls", peerURL))
 	members, listed := t.initialCluster()
 	own := t.ownURL(listed)
 	if len(t.errs) > failures {
@@ -179,7 +179,7 @@ func (t *translator) initialCluster() (members map[string]string, own []*url.URL
 		if urls == nil {
 			return nil, nil
 		}
-		if name == t.or("name", "default") {
+		if name == t.valueOr("name", "default") {
 			urls[0].Host = t.advertised("initial-cluster", urls[0])
 			own = append(own, urls[0])
 		}
@@ -201,7 +201,7 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	default:
 		flag = "listen-peer-urls"
 	}
-	urls := t.urls(flag, t.or(flag, peerURL))
+	urls := t.urls(flag, t.valueOr(flag, peerURL))
 	for _, u := range urls {
 		u.Host = t.advertised(flag, u)
 	}
@@ -216,7 +216,8 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	return urls[0]
 }
 
-// sameAddress compares two URLs without DNS. The loopback interface has several names.
+// sameAddress reports whether two URLs have the same host and port. It does not resolve
+// names, but treats localhost and all loopback addresses as equal.
 func sameAddress(a, b *url.URL) bool {
 	host := func(u *url.URL) string {
 		if ip := net.ParseIP(u.Hostname()); ip != nil && ip.IsLoopback() {
@@ -231,7 +232,7 @@ func sameAddress(a, b *url.URL) bool {
 // not needed for that: a node asks the listed members, and founds a cluster only if all
 // of them agree. With only this member in the list, it founds a cluster of one.
 func (t *translator) seeds(members map[string]string, listed []*url.URL, own *url.URL) {
-	name, state := t.or("name", "default"), t.given["initial-cluster-state"]
+	name, state := t.valueOr("name", "default"), t.given["initial-cluster-state"]
 	switch state {
 	case "":
 	case "new":
@@ -264,13 +265,13 @@ func (t *translator) seeds(members map[string]string, listed []*url.URL, own *ur
 func (t *translator) peerSecurity() {
 	cert, key, ca := t.given["peer-cert-file"], t.given["peer-key-file"], t.given["peer-trusted-ca-file"]
 	switch {
-	case t.on("peer-auto-tls") && cert == "" && key == "":
+	case t.isTrue("peer-auto-tls") && cert == "" && key == "":
 		t.set("peer-auto-tls", "true")
 		t.ignore("with --peer-auto-tls, members don't verify each other's certificates", peerFiles...)
 		return
 	case cert == "" || key == "":
 		t.errorf("--listen-peer-urls has https: set --peer-cert-file, --peer-key-file and --peer-trusted-ca-file; or set --peer-auto-tls, which encrypts but doesn't verify who connects")
-	case ca == "" && t.on("peer-client-cert-auth"):
+	case ca == "" && t.isTrue("peer-client-cert-auth"):
 		t.errorf("--peer-client-cert-auth requires --peer-trusted-ca-file with the certificate of an authority that signs only certificates of this cluster's members")
 	case ca == "":
 		t.set("peer-tls-system-roots", "true") // as in etcd

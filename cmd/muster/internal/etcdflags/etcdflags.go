@@ -1,5 +1,5 @@
-// Package etcdflags translates what people wrote to start etcd into flags of
-// `muster serve`: etcd's flags, environment variables and configuration file.
+// Package etcdflags translates etcd's flags, environment variables and configuration
+// file into flags of `muster serve`.
 package etcdflags
 
 import (
@@ -31,7 +31,7 @@ var (
 var ErrNobodyToJoin = errors.New("--initial-cluster-state is existing, but --initial-cluster lists only this member, so there is nobody to join: " +
 	"add a member of the cluster to --initial-cluster, or leave out --initial-cluster-state to found a cluster of one")
 
-// Result is what [Parse] found out besides the flags that it set.
+// Result holds the warnings that [Parse] has for the user.
 type Result struct {
 	Notes       []string // for the log
 	Ignored     []string // flags that were given and have no effect
@@ -100,7 +100,7 @@ func (v value) IsBoolFlag() bool {
 	if flag, _ := equivalent(v.name); flag != "" && v.name != "feature-gates" {
 		return v.t.serve.Lookup(flag).Value.Type() == "bool"
 	}
-	return slices.Contains(switches, v.name) || v.name == "force-new-cluster"
+	return slices.Contains(ignoredBools, v.name) || v.name == "force-new-cluster"
 }
 
 // environment reads the variables ETCD_... for flags that are not on the command line.
@@ -134,9 +134,9 @@ func (t *translator) translate() {
 		switch {
 		case refused[name] != "" && v != "" && !isFalse(v):
 			t.errorf("--%s is not supported: %s", name, strings.ReplaceAll(refused[name], "`", ""))
-		case slices.Contains(ignored, name) && name != "initial-cluster-state" || slices.Contains(switches, name):
+		case slices.Contains(ignored, name) && name != "initial-cluster-state" || slices.Contains(ignoredBools, name):
 			t.Ignored = append(t.Ignored, "--"+name)
-		case slices.Contains(same, name):
+		case slices.Contains(sameFlags, name):
 			t.copy(name)
 		}
 	}
@@ -148,8 +148,8 @@ func (t *translator) translate() {
 	t.logging()
 }
 
-// copy sets the equivalent of a flag to the same value. In etcd, a duration may lack its
-// unit.
+// copy sets muster's equivalent of an etcd flag to the value that the user gave. It adds
+// the unit to a duration that etcd takes as a plain number.
 func (t *translator) copy(name string) {
 	flag, _ := equivalent(name)
 	v := t.given[name]
@@ -168,7 +168,7 @@ func (t *translator) copy(name string) {
 	}
 }
 
-// copyGiven copies those of the flags that have a value.
+// copyGiven calls copy for each named flag that has a value.
 func (t *translator) copyGiven(names ...string) {
 	for _, name := range names {
 		if t.given[name] != "" {
@@ -177,7 +177,8 @@ func (t *translator) copyGiven(names ...string) {
 	}
 }
 
-// ignore reports flags that have no effect because of others, if they have a value.
+// ignore records that the named flags have no effect, and why. It skips flags that the
+// user did not set.
 func (t *translator) ignore(reason string, names ...string) {
 	var given []string
 	for _, name := range names {
@@ -197,11 +198,11 @@ func (t *translator) set(flag, v string) {
 }
 
 func (t *translator) identity() {
-	name := t.or("name", "default")
-	dir := t.or("data-dir", name+".etcd")
+	name := t.valueOr("name", "default")
+	dir := t.valueOr("data-dir", name+".etcd")
 	t.set("name", name)
 	t.set("data-dir", dir)
-	t.set("cluster", t.or("initial-cluster-token", "etcd-cluster"))
+	t.set("cluster", t.valueOr("initial-cluster-token", "etcd-cluster"))
 	if _, err := os.Stat(filepath.Join(dir, "member", "wal")); err == nil {
 		t.errorf("--data-dir %s holds etcd's data, which muster can't use: choose an empty directory, and import the keys from a snapshot or with `etcdctl make-mirror`", dir)
 	}
@@ -248,16 +249,16 @@ func (t *translator) logging() {
 	}
 }
 
-// or returns the value of a flag, or etcd's default.
-func (t *translator) or(name, def string) string {
+// valueOr returns the value of an etcd flag, or def if the flag is not set.
+func (t *translator) valueOr(name, def string) string {
 	if v := t.given[name]; v != "" {
 		return v
 	}
 	return def
 }
 
-// on reports whether a flag is true.
-func (t *translator) on(name string) bool {
+// isTrue reports whether a flag is true.
+func (t *translator) isTrue(name string) bool {
 	b, _ := strconv.ParseBool(t.given[name])
 	return b
 }

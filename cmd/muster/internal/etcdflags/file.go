@@ -16,7 +16,8 @@ var sections = map[string]string{
 	"socket-options": "socket-", "discovery-config": "discovery-", "discovery-config.client": "discovery-",
 }
 
-// otherNames maps keys in sections to flags with other names.
+// otherNames maps a key of the configuration file to its flag, for keys where the flag
+// is not the section's prefix plus the key.
 var otherNames = map[string]string{
 	"client-transport-security.allowed-hostname": "client-cert-allowed-hostname",
 	"peer-transport-security.allowed-hostname":   "peer-cert-allowed-hostname",
@@ -47,7 +48,7 @@ type file struct {
 	unknown []string // keys
 }
 
-// section reads the keys of a section, or with "" the whole file.
+// section reads the keys of the named section. The name "" means the top level.
 func (f *file) section(name string, n *yaml.Node) {
 	if n = resolve(n); n.Tag == "!!null" {
 		return

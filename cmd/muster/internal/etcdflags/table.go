@@ -9,8 +9,8 @@ import (
 	"text/tabwriter"
 )
 
-// same are the flags that have the same name and meaning in `muster serve`.
-var same = strings.Fields(`
+// sameFlags are the flags of etcd that have the same name and meaning in `muster serve`.
+var sameFlags = strings.Fields(`
 	heartbeat-interval election-timeout quota-backend-bytes max-txn-ops max-request-bytes max-concurrent-streams
 	grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout enable-grpc-gateway
 	auto-compaction-retention auto-compaction-mode client-crl-file client-cert-allowed-hostname
@@ -18,9 +18,9 @@ var same = strings.Fields(`
 	enable-pprof metrics warning-unary-request-duration watch-progress-notify-interval
 	corrupt-check-time initial-corrupt-check`)
 
-// others are the flags that set another flag of `muster serve`, or the same one to another
-// value. The notes are for the help and the documentation.
-var others = []struct{ etcd, muster, note string }{
+// mappedFlags are the flags of etcd whose name or values differ in `muster serve`. The
+// notes appear in the help and the documentation.
+var mappedFlags = []struct{ etcd, muster, note string }{
 	{"name", "name", "default: `default`"},
 	{"data-dir", "data-dir", "default: `NAME.etcd`; must not hold etcd's data"},
 	{"listen-peer-urls", "peer-listen", ""},
@@ -53,19 +53,24 @@ var others = []struct{ etcd, muster, note string }{
 	{"log-format", "log-format", "`console` means `text`, the default"},
 }
 
-// refused are the flags that muster neither supports nor may ignore: the cluster would
-// be another one than the user expects. The texts say what to do instead.
+// refused maps the unsupported flags of etcd to what the user should do instead.
+// Ignoring one of them could start a different cluster than the user expects.
 var refused = map[string]string{
-	"discovery":           "list the founding members in `--initial-cluster`; or start without `--etcd-flags`, and use `--discover`",
-	"discovery-token":     "see `--discovery`",
-	"discovery-endpoints": "see `--discovery`",
-	"discovery-srv":       "start without `--etcd-flags`, and use `--discover srv:…` with `--expect`",
-	"discovery-srv-name":  "see `--discovery-srv`",
+	"discovery":           useDiscover,
+	"discovery-token":     useDiscover,
+	"discovery-endpoints": useDiscover,
+	"discovery-srv":       useDiscoverSRV,
+	"discovery-srv-name":  useDiscoverSRV,
 	"force-new-cluster":   "stop the member, and run `muster recover force-new`",
 }
 
+const (
+	useDiscover    = "list the founding members in `--initial-cluster`; or start without `--etcd-flags`, and use `--discover`"
+	useDiscoverSRV = "start without `--etcd-flags`, and use `--discover srv:…` with `--expect`"
+)
+
 // ignored are the flags that are accepted and have no effect: muster has no such
-// mechanism, or it is always on. [switches] has more.
+// mechanism, or it is always on. [ignoredBools] lists the boolean ones.
 var ignored = strings.Fields(`
 	wal-dir snapshot-count max-snapshots max-wals snapshot-catchup-entries
 	backend-bbolt-freelist-type backend-batch-interval backend-batch-limit
@@ -78,8 +83,8 @@ var ignored = strings.Fields(`
 	bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time wait-cluster-ready-timeout
 	proxy proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout`)
 
-// switches are ignored flags, too. They need no value on the command line.
-var switches = strings.Fields(`
+// ignoredBools are the boolean flags of etcd that are accepted and have no effect.
+var ignoredBools = strings.Fields(`
 	initial-election-tick-advance memory-mlock socket-reuse-port socket-reuse-address
 	discovery-insecure-transport discovery-insecure-skip-tls-verify strict-reconfig-check pre-vote
 	peer-client-cert-auth peer-skip-client-san-verification enable-log-rotation enable-distributed-tracing
@@ -88,8 +93,8 @@ var switches = strings.Fields(`
 
 // Names returns the names of all flags of etcd that are known, without dashes.
 func Names() []string {
-	names := slices.Concat(same, ignored, switches, slices.Collect(maps.Keys(refused)))
-	for _, f := range others {
+	names := slices.Concat(sameFlags, ignored, ignoredBools, slices.Collect(maps.Keys(refused)))
+	for _, f := range mappedFlags {
 		names = append(names, f.etcd)
 	}
 	slices.Sort(names)
@@ -98,12 +103,12 @@ func Names() []string {
 
 // equivalent returns the flag of `muster serve` that a flag of etcd sets, or "".
 func equivalent(name string) (flag, note string) {
-	for _, f := range others {
+	for _, f := range mappedFlags {
 		if f.etcd == name {
 			return f.muster, f.note
 		}
 	}
-	if slices.Contains(same, name) {
+	if slices.Contains(sameFlags, name) {
 		return name, ""
 	}
 	return "", ""

@@ -173,8 +173,8 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10, "cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
 }
 
-// registerStore registers flags with the names and meanings that etcd has, and
-// --cache-bytes.
+// registerStore registers the flags for the key-value store. All but --cache-bytes have
+// the same name and meaning as in etcd.
 func (f *Flags) registerStore(set *pflag.FlagSet) {
 	l := &f.server.Limits
 	set.Int64Var(&l.QuotaBytes, "quota-backend-bytes", 0, "maximum size of the store in bytes; above it, puts are refused and the alarm NOSPACE is raised (default: no limit)")
@@ -238,8 +238,7 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	return cfg, err
 }
 
-// Defaults returns the name and the data directory of a member, with defaults for
-// those that are empty.
+// Defaults replaces an empty name by the host name, and an empty dataDir by NAME.muster.
 func Defaults(name, dataDir string) (string, string, error) {
 	if name == "" {
 		host, err := os.Hostname()

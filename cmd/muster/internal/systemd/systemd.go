@@ -75,9 +75,9 @@ func statusLine(status string) string {
 	return "STATUS=" + strings.Join(strings.Fields(status), " ")
 }
 
-// KeepAlive reports to the watchdog that the service is alive, until ctx ends. It calls
-// alive four times in the watchdog's interval, and reports if alive returns nil. So one
-// failure does not restart the service. Without a watchdog, KeepAlive returns at once.
+// KeepAlive pings systemd's watchdog until ctx ends. It calls alive four times per
+// watchdog interval, and sends a ping each time alive returns nil, so a single failure
+// does not restart the service. Without a watchdog, KeepAlive returns at once.
 func (n *Notifier) KeepAlive(ctx context.Context, alive func(context.Context) error) {
 	if n == nil || n.watchdog == 0 {
 		return
