@@ -125,8 +125,8 @@ func (c *Cluster) Config(name string) muster.Config {
 	return cfg
 }
 
-// Start starts the given members, or all founders that don't run if there are
-// none given. It doesn't wait until the cluster is ready; see [Cluster.Ready].
+// Start starts the named members. Without names, it starts every founder that is not
+// running. It doesn't wait until the cluster is ready; see [Cluster.Ready].
 func (c *Cluster) Start(names ...string) {
 	c.t.Helper()
 	if len(names) == 0 {
@@ -221,7 +221,7 @@ func (c *Cluster) Backup(name string) (image string) {
 	c.t.Helper()
 	image, err := os.MkdirTemp(c.dir, "image-of-"+name+"-")
 	if err == nil {
-		err = copyStill(c.Dir(name), image)
+		err = copyConsistent(c.Dir(name), image)
 	}
 	if err != nil {
 		c.t.Fatalf("back up %s: %v", name, err)
@@ -236,7 +236,7 @@ func (c *Cluster) Backup(name string) (image string) {
 func (c *Cluster) Restore(name, image string) {
 	c.t.Helper()
 	c.Wipe(name)
-	if err := copyStill(image, c.Dir(name)); err != nil {
+	if err := copyConsistent(image, c.Dir(name)); err != nil {
 		c.t.Fatalf("restore %s: %v", name, err)
 	}
 }
@@ -274,7 +274,8 @@ func (c *Cluster) Running() []string {
 	return slices.Sorted(maps.Keys(c.running))
 }
 
-// Member returns the last start of a member, whether it still runs or not.
+// Member returns the [Member] that was last started under this name, even if it has
+// stopped.
 func (c *Cluster) Member(name string) *Member {
 	c.t.Helper()
 	c.mu.Lock()

@@ -46,9 +46,9 @@ func unchanged(dir string, before map[string][]byte) error {
 	return nil
 }
 
-// copyStill copies a consistent state of a directory. If files change while it
+// copyConsistent copies a consistent state of a directory. If files change while it
 // reads them, it starts again.
-func copyStill(from, to string) error {
+func copyConsistent(from, to string) error {
 	for range 100 {
 		before, err := contents(from)
 		if errors.Is(err, fs.ErrNotExist) {

@@ -67,7 +67,8 @@ func (j *Journal) Count(command string) int {
 func (j *Journal) Open(dir string) (uint64, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.through, j.openLocked(filepath.Join(dir, journalFile))
+	err := j.openLocked(filepath.Join(dir, journalFile))
+	return j.through, err
 }
 
 func (j *Journal) openLocked(name string) error {

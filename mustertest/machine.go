@@ -34,7 +34,7 @@ func TestMachine(t *testing.T, x MachineTest) {
 	}
 	for _, r := range rules {
 		t.Run(r.name, func(t *testing.T) {
-			w := &bench{MachineTest: x, tempDir: t.TempDir}
+			w := &harness{MachineTest: x, tempDir: t.TempDir}
 			if err := w.run(r); err != nil {
 				t.Error(err)
 			}
@@ -42,8 +42,8 @@ func TestMachine(t *testing.T, x MachineTest) {
 	}
 }
 
-// bench runs the test of one rule.
-type bench struct {
+// harness runs the test of one rule.
+type harness struct {
 	MachineTest
 	tempDir func() string
 	open    []*subject
@@ -63,7 +63,7 @@ func check(err error, what string) {
 }
 
 // run tests one rule and closes the machines that the test opened.
-func (w *bench) run(r rule) (err error) {
+func (w *harness) run(r rule) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			v, ok := p.(violation)
@@ -86,14 +86,14 @@ func (w *bench) run(r rule) (err error) {
 // subject is an open machine, with a record of what was applied to it.
 type subject struct {
 	statemachine.Machine
-	w       *bench
+	w       *harness
 	dir     string
 	opened  uint64   // the index that Open returned
 	through uint64   // the index up to which entries were applied
 	results []string // results of the wanted entries, in order
 }
 
-func (w *bench) start(dir string) *subject {
+func (w *harness) start(dir string) *subject {
 	s := &subject{Machine: w.New(), w: w, dir: dir}
 	var err error
 	s.opened, err = s.Open(dir)
@@ -124,7 +124,8 @@ func (s *subject) checkpoint() (dir string) {
 	return dir
 }
 
-// restore restores a checkpoint with the state at the index half.
+// restore restores the checkpoint in dir, which must have been taken at the middle of
+// the log.
 func (s *subject) restore(dir string) {
 	check(s.Restore(dir, half), fmt.Sprintf("Restore over a state through %d", s.through))
 	s.through = half
@@ -141,7 +142,7 @@ const (
 
 // entries returns the entries with indexes above after, up to and including
 // through.
-func (w *bench) entries(after, through uint64, wanted bool) []statemachine.Entry {
+func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Entry {
 	var out []statemachine.Entry
 	for i := range commands {
 		if at := uint64(firstIndex + i/2); at > after && at <= through {

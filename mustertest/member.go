@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// Member is one start of a member. After a restart, the cluster has a new
-// Member.
+// Member is a node of a test cluster, from its start until it stops. A restart creates a
+// new Member.
 type Member struct {
 	*muster.Node
 	Name    string

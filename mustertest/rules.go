@@ -12,32 +12,32 @@ import (
 // if the machine violates the rule.
 type rule struct {
 	name string
-	test func(*bench)
+	test func(*harness)
 }
 
 var rules = []rule{
-	{"EmptyIsZero", (*bench).emptyIsZero},
-	{"ResultsPerEntry", (*bench).resultsPerEntry},
-	{"Deterministic", (*bench).deterministic},
-	{"WantedChangesNothing", (*bench).wantedChangesNothing},
-	{"CommandIsNotKept", (*bench).commandIsNotKept},
-	{"Reopen", (*bench).reopen},
-	{"CrashAfterApply", (*bench).crashAfterApply},
-	{"CheckpointStaysAsItIs", (*bench).checkpointStaysAsItIs},
-	{"RestoreReplaces", (*bench).restoreReplaces},
-	{"ReopenAfterRestore", (*bench).reopenAfterRestore},
-	{"DurableBesideApply", (*bench).durableBesideApply},
+	{"EmptyIsZero", (*harness).emptyIsZero},
+	{"ResultsPerEntry", (*harness).resultsPerEntry},
+	{"Deterministic", (*harness).deterministic},
+	{"WantedChangesNothing", (*harness).wantedChangesNothing},
+	{"CommandIsNotKept", (*harness).commandIsNotKept},
+	{"Reopen", (*harness).reopen},
+	{"CrashAfterApply", (*harness).crashAfterApply},
+	{"CheckpointStaysAsItIs", (*harness).checkpointStaysAsItIs},
+	{"RestoreReplaces", (*harness).restoreReplaces},
+	{"ReopenAfterRestore", (*harness).reopenAfterRestore},
+	{"DurableBesideApply", (*harness).durableBesideApply},
 }
 
 // fresh opens a new machine in a new directory and applies all entries up to
 // the index through.
-func (w *bench) fresh(through uint64) *subject {
+func (w *harness) fresh(through uint64) *subject {
 	s := w.start(w.tempDir())
 	s.apply(through, 4, true)
 	return s
 }
 
-func (w *bench) emptyIsZero() {
+func (w *harness) emptyIsZero() {
 	s := w.start(w.tempDir())
 	if s.opened != 0 {
 		fail("Open of an empty directory returned index %d, want 0", s.opened)
@@ -47,13 +47,13 @@ func (w *bench) emptyIsZero() {
 	}
 }
 
-func (w *bench) resultsPerEntry() {
+func (w *harness) resultsPerEntry() {
 	s := w.fresh(half) // applyEntries checks the number of results
 	// An Apply without entries still has to advance the index.
 	s.applyEntries(lastIndex+5, nil)
 }
 
-func (w *bench) deterministic() {
+func (w *harness) deterministic() {
 	a, b := w.fresh(0), w.fresh(0)
 	a.apply(half, 1, true)
 	b.apply(half, half, true)
@@ -64,13 +64,13 @@ func (w *bench) deterministic() {
 	a.sameFuture(b, "after the same commands")
 }
 
-func (w *bench) wantedChangesNothing() {
+func (w *harness) wantedChangesNothing() {
 	a, b := w.fresh(half), w.fresh(0)
 	b.apply(half, 4, false)
 	a.sameFuture(b, "with and without callers that wait for the results")
 }
 
-func (w *bench) commandIsNotKept() {
+func (w *harness) commandIsNotKept() {
 	a, b := w.fresh(half), w.fresh(0)
 	for b.through < half {
 		entries := w.entries(b.through, b.through+1, true)
@@ -93,7 +93,7 @@ func (w *bench) commandIsNotKept() {
 
 // replayed opens the machine in dir and applies the entries that it doesn't
 // hold yet.
-func (w *bench) replayed(dir string, through uint64) *subject {
+func (w *harness) replayed(dir string, through uint64) *subject {
 	s := w.start(dir)
 	if s.opened > through {
 		fail("Open returned index %d, but only %d was applied", s.opened, through)
@@ -102,7 +102,7 @@ func (w *bench) replayed(dir string, through uint64) *subject {
 	return s
 }
 
-func (w *bench) reopen() {
+func (w *harness) reopen() {
 	a, b := w.fresh(half), w.fresh(half)
 	for range 2 {
 		b.stop()
@@ -113,13 +113,13 @@ func (w *bench) reopen() {
 
 // crashAfterApply opens a copy of the files as they are, like after a killed
 // process.
-func (w *bench) crashAfterApply() {
+func (w *harness) crashAfterApply() {
 	a := w.fresh(0)
 	for through := uint64(firstIndex); through < half; through += 3 {
 		a.apply(through, 2, true)
 		durable := a.durable()
 		dir := w.tempDir()
-		check(copyStill(a.dir, dir), "copy the files")
+		check(copyConsistent(a.dir, dir), "copy the files")
 		b := w.replayed(dir, through)
 		if b.opened < durable {
 			fail("Durable returned %d, but after a crash Open returned %d", durable, b.opened)
@@ -129,7 +129,7 @@ func (w *bench) crashAfterApply() {
 	}
 }
 
-func (w *bench) checkpointStaysAsItIs() {
+func (w *harness) checkpointStaysAsItIs() {
 	a := w.fresh(half)
 	dir := a.checkpoint()
 	before, err := contents(dir)
@@ -145,7 +145,7 @@ func (w *bench) checkpointStaysAsItIs() {
 	check(unchanged(dir, before), "after later commands and Restore")
 }
 
-func (w *bench) restoreReplaces() {
+func (w *harness) restoreReplaces() {
 	a := w.fresh(half)
 	dir := a.checkpoint()
 	a.apply(lastIndex-3, 5, true) // must not change the checkpoint
@@ -159,7 +159,7 @@ func (w *bench) restoreReplaces() {
 	}
 }
 
-func (w *bench) reopenAfterRestore() {
+func (w *harness) reopenAfterRestore() {
 	a := w.fresh(half)
 	dir := a.checkpoint()
 	b := w.fresh(firstIndex + 2)
@@ -177,7 +177,7 @@ func (w *bench) reopenAfterRestore() {
 
 // durableBesideApply calls Durable and Prepare during Apply. It finds data
 // races if the test runs with the race detector.
-func (w *bench) durableBesideApply() {
+func (w *harness) durableBesideApply() {
 	s := w.fresh(half)
 	last := s.durable()
 	done := make(chan struct{})

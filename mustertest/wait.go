@@ -16,12 +16,11 @@ const Patience = 30 * time.Second
 // poll is the interval at which conditions are checked.
 const poll = 5 * time.Millisecond
 
-// Until waits until ok returns true. After the timeout it ends the test with a
-// message that contains what, and the reasons for which each running member
-// waits.
+// Until waits until ok returns true. On a timeout it fails the test, and prints the
+// description what and the state of each running member.
 func (c *Cluster) Until(ctx context.Context, what string, ok func() bool) {
 	c.t.Helper()
-	ctx, cancel := patient(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	for !ok() {
 		select {
@@ -32,7 +31,7 @@ func (c *Cluster) Until(ctx context.Context, what string, ok func() bool) {
 	}
 }
 
-func patient(ctx context.Context) (context.Context, context.CancelFunc) {
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}
@@ -46,7 +45,7 @@ func (c *Cluster) Ready(ctx context.Context, names ...string) {
 	if len(names) == 0 {
 		names = c.Running()
 	}
-	ctx, cancel := patient(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	for _, name := range names {
 		if err := c.Member(name).Ready(ctx); err != nil {
@@ -56,7 +55,7 @@ func (c *Cluster) Ready(ctx context.Context, names ...string) {
 }
 
 // Leader waits until a running member is the leader and a quorum has confirmed
-// it, and returns that member. A member that wrongly believes to be the leader
+// it, and returns that member. A member that wrongly believes that it leads
 // is not confirmed.
 func (c *Cluster) Leader(ctx context.Context) *Member {
 	c.t.Helper()

@@ -1,7 +1,10 @@
 // Counter is a replicated counter with an HTTP interface: POST / adds one, GET / returns the value.
 //
 // It shows what a program that embeds muster needs: a state machine, and commands that are
-// proposed to it. The README describes how to run three members.
+// proposed to it. To run three members:
+//
+//	seeds=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
+//	for i in 1 2 3; do counter -dir d$i -http 127.0.0.1:808$i -peer 127.0.0.1:700$i -seeds $seeds & done
 package main
 
 import (
@@ -45,31 +48,31 @@ func handler(c *counter, node *muster.Node) http.Handler {
 		ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 		defer cancel()
 		_, err := node.ReadIndex(ctx) // waits until this member has applied all earlier commands
-		answer(w, c.n.Load(), err)
+		respond(w, c.n.Load(), err)
 	})
 	mux.HandleFunc("POST /", func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 		defer cancel()
-		n, err := node.Propose(ctx, []byte("+1")) // ErrUnknownOutcome: it may have counted
-		answer(w, n, err)
+		n, err := node.Propose(ctx, []byte("+1"))
+		respond(w, n, err)
 	})
 	return mux
 }
 
-func answer(w http.ResponseWriter, n any, err error) {
+func respond(w http.ResponseWriter, n any, err error) {
 	switch {
 	case err == nil:
 		fmt.Fprintln(w, n)
 	case errors.Is(err, muster.ErrUnknownOutcome):
-		http.Error(w, "it may have counted, or not: "+err.Error(), http.StatusGatewayTimeout)
+		http.Error(w, "the counter may or may not have been incremented: "+err.Error(), http.StatusGatewayTimeout)
 	default:
-		http.Error(w, "it did not count: "+err.Error(), http.StatusServiceUnavailable)
+		http.Error(w, "the request failed and changed nothing: "+err.Error(), http.StatusServiceUnavailable)
 	}
 }
 
 func main() {
-	dir, listen := flag.String("dir", "", "data directory"), flag.String("http", "127.0.0.1:8080", "where to serve")
-	peer, seeds := flag.String("peer", "", "where peers connect"), flag.String("seeds", "", "the founders' peer addresses")
+	dir, listen := flag.String("dir", "", "data directory"), flag.String("http", "127.0.0.1:8080", "address for clients")
+	peer, seeds := flag.String("peer", "", "address for other members"), flag.String("seeds", "", "the founders' peer addresses")
 	flag.Parse()
 	var c counter
 	node, err := muster.Start(context.Background(), muster.Config{
@@ -83,9 +86,9 @@ func main() {
 	signal.Notify(stop, os.Interrupt, syscall.SIGTERM)
 	select {
 	case <-stop: // transfer the leadership before the end
-		bye, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		err = node.Stop(bye)
+		err = node.Stop(ctx)
 	case <-node.Done():
 		err = node.Err()
 	}

@@ -162,11 +162,11 @@ func TestAnswers(t *testing.T) {
 		text string
 	}{
 		{nil, 200, "7"},
-		{fmt.Errorf("propose: %w", muster.ErrUnknownOutcome), 504, "it may have counted, or not"},
-		{fmt.Errorf("propose: %w", muster.ErrNotLeader), 503, "it did not count"},
+		{fmt.Errorf("propose: %w", muster.ErrUnknownOutcome), 504, "the counter may or may not"},
+		{fmt.Errorf("propose: %w", muster.ErrNotLeader), 503, "the request failed and changed nothing"},
 	} {
 		w := httptest.NewRecorder()
-		answer(w, statemachine.Result(int64(7)), c.err)
+		respond(w, statemachine.Result(int64(7)), c.err)
 		if w.Code != c.code || !strings.HasPrefix(w.Body.String(), c.text) {
 			t.Errorf("%v: %d %q, want %d %q", c.err, w.Code, w.Body, c.code, c.text)
 		}
