@@ -135,6 +135,9 @@ func setKey(flags *pflag.FlagSet, known []string, seen map[string]bool, key stri
 	case flags.Changed(key):
 		return nil // the command line and the environment have priority
 	}
+	if flags.Lookup(key).Value.Type() == "bool" {
+		value = NormalizeBool(value)
+	}
 	err := flags.Set(key, oneLine(flags.Lookup(key), value))
 	switch {
 	case err != nil && node.Tag == "!!null":
@@ -187,6 +190,18 @@ func Scalar(n *yaml.Node) (string, bool) {
 		values[i] = item.Value
 	}
 	return strings.Join(values, ","), true
+}
+
+// NormalizeBool converts the booleans of YAML 1.1, such as yes and off, to "true" or
+// "false". It returns other values unchanged.
+func NormalizeBool(value string) string {
+	switch strings.ToLower(value) {
+	case "y", "yes", "on":
+		return "true"
+	case "n", "no", "off":
+		return "false"
+	}
+	return value
 }
 
 // oneLine replaces line endings by commas if the flag takes a list: pflag ignores all

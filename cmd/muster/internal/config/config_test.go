@@ -149,3 +149,10 @@ func TestVariablesFromFiles(t *testing.T) {
 		t.Errorf("name %q, seeds %q, %v", n.Name, n.Seeds, err)
 	}
 }
+
+func TestYesAndNoAreBooleansOnlyForBooleanFlags(t *testing.T) {
+	cfg, _, err := load(t, nil, "single: yes\nenable-grpc-gateway: Off\nzone: no\n")
+	if err != nil || !cfg.Node.Single || !cfg.HTTP.NoGateway || cfg.Node.Zone != "no" {
+		t.Errorf("%+v, %v", cfg, err)
+	}
+}

@@ -257,9 +257,13 @@ func (t *translator) valueOr(name, def string) string {
 	return def
 }
 
-// isTrue reports whether a flag is true.
+// isTrue reports whether a boolean flag is set to true. It records an error for an
+// invalid value, so that a typing error can't turn a security setting off.
 func (t *translator) isTrue(name string) bool {
-	b, _ := strconv.ParseBool(t.given[name])
+	b, err := strconv.ParseBool(t.valueOr(name, "false"))
+	if err != nil {
+		t.errorf("--%s %q: want true or false", name, t.given[name])
+	}
 	return b
 }
 

@@ -346,3 +346,22 @@ func TestDocumentation(t *testing.T) {
 		t.Errorf("docs/etcd-flags.md must contain:\n%s<END>", want)
 	}
 }
+
+// etcd reads its file as YAML 1.1, in which yes and off are booleans.
+func TestYesAndNoInTheFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "etcd.yml")
+	if err := os.WriteFile(path, []byte("name: yes\nenable-pprof: Yes\nenable-grpc-gateway: off\nforce-new-cluster: no\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, cfg, err := parse(t, nil, "--config-file", path)
+	if err != nil || cfg.Node.Name != "yes" || !cfg.HTTP.Profiles || !cfg.HTTP.NoGateway {
+		t.Errorf("%+v, %v", cfg, err)
+	}
+}
+
+func TestInvalidBooleanDoesNotTurnClientAuthOff(t *testing.T) {
+	_, _, err := parse(t, nil, "--auto-tls", "--client-cert-auth=required")
+	if err == nil || !strings.Contains(err.Error(), "want true or false") {
+		t.Errorf("error %v, want one about the value", err)
+	}
+}

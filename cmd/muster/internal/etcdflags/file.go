@@ -81,6 +81,9 @@ func (f *file) section(name string, n *yaml.Node) {
 		case !ok:
 			f.fail(v, "%s: want a value or a list of values", path)
 		case v.Tag != "!!null":
+			if (value{f.translator, flag}).IsBoolFlag() {
+				text = config.NormalizeBool(text)
+			}
 			f.given[flag] = text // as in etcd, the last of several values counts
 		}
 	}
