@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -354,5 +357,46 @@ func TestEndpointsAsWritten(t *testing.T) {
 	}
 	if _, _, stderr := runMuster([]string{"MUSTER_ENDPOINT=127.0.0.1:1, http://127.0.0.1:2/\r"}, "get", "k"); !strings.Contains(stderr, "127.0.0.1:1") || !strings.Contains(stderr, "127.0.0.1:2:") {
 		t.Errorf("two endpoints in a variable: %s", stderr)
+	}
+}
+
+// A member may open its port just after the first attempt to connect with gRPC failed,
+// in time for the HTTP request that looks for the reason.
+func TestPutWaitsForAPortThatOpensLate(t *testing.T) {
+	kv := grpc.NewServer()
+	defer kv.Stop()
+	pb.RegisterKVServer(kv, &fakeKV{})
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/version" {
+			fmt.Fprint(w, "{}")
+			return
+		}
+		kv.ServeHTTP(w, r)
+	}))
+	s.Config.Protocols = new(http.Protocols)
+	s.Config.Protocols.SetHTTP1(true)
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	var first sync.Once
+	s.Config.ConnState = func(c net.Conn, _ http.ConnState) { first.Do(func() { c.Close() }) }
+	s.Start()
+	defer s.Close()
+	if code, _, stderr := runMuster(nil, "put", "k", "v", "--endpoint", s.URL, "--timeout", "1m"); code != exit.OK {
+		t.Errorf("exit %d: %s", code, stderr)
+	}
+}
+
+func TestPutTimeoutStartsAfterTheValueIsRead(t *testing.T) {
+	_, e := servingKV(t)
+	const timeout = 3 * time.Second
+	in, w := io.Pipe()
+	go func() {
+		fmt.Fprint(w, "value")
+		time.Sleep(timeout)
+		w.Close()
+	}()
+	var out bytes.Buffer
+	a := &app{in: in, out: &out, err: &out}
+	if code := a.run([]string{"put", "k", "-", "--endpoint", e, "--timeout", timeout.String()}); code != exit.OK {
+		t.Errorf("exit %d: %s", code, &out)
 	}
 }

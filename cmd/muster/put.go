@@ -28,6 +28,9 @@ func (a *app) putCommand() *cobra.Command {
 				return fmt.Errorf("read the value from standard input: %w", err)
 			}
 		}
+		// The time spent reading the value does not count towards --timeout.
+		ctx, cancel := s.Timeout(context.WithoutCancel(ctx))
+		defer cancel()
 		conn, err := s.Dial(ctx)
 		if err != nil {
 			return err

@@ -143,6 +143,10 @@ func (c *Client) connect(ctx context.Context, endpoint string, token *token) (*g
 	return conn, nil
 }
 
+// errOnlyHTTP means that a gRPC connection failed and an HTTP request then succeeded. That
+// also happens if a starting member opens its port between the two.
+var errOnlyHTTP = errors.New("HTTP works, but gRPC does not")
+
 // connectError returns why no gRPC connection could be made. gRPC doesn't report the
 // reason, so connectError sends a request over HTTP.
 func (c *Client) connectError(ctx context.Context, endpoint string) error {
