@@ -201,7 +201,7 @@ func (s *Server) askStatus(ctx context.Context, m cluster.Member) (*cluster.Stat
 		return nil, err
 	}
 	if st.Self.ID != m.ID {
-		return nil, fmt.Errorf("%s answers at %s, not %s", st.Self.Name, m.ClientAddr, m.Name)
+		return nil, fmt.Errorf("another node responds at %s: %s (%s)", m.ClientAddr, st.Self.Name, st.Self.ID)
 	}
 	return st, nil
 }
