@@ -19,7 +19,7 @@ import (
 )
 
 // ask calls f until it succeeds, and returns its result.
-func ask[T any](t *testing.T, c *clientv3.Client, what string, f func(context.Context) (T, error)) (out T) {
+func ask[T any](t *testing.T, what string, f func(context.Context) (T, error)) (out T) {
 	t.Helper()
 	eventually(t, what, func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), attempt)
@@ -36,7 +36,7 @@ func ask[T any](t *testing.T, c *clientv3.Client, what string, f func(context.Co
 // listed is a member in etcd's list, found by its peer URL; nil: it isn't there.
 func listed(t *testing.T, c *clientv3.Client, m *member) *pb.Member {
 	t.Helper()
-	all := ask(t, c, "the list of members", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
+	all := ask(t, "the list of members", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
 	if !slices.IsSortedFunc(all, func(a, b *pb.Member) int { return cmp.Compare(a.ID, b.ID) }) {
 		t.Errorf("not in the order of IDs: %v", all)
 	}
@@ -128,13 +128,15 @@ func TestAddAsKubeadm(t *testing.T) {
 	ready(t, ms...)
 	for _, m := range ms[1:] {
 		own := dial(t, m)
-		st := ask(t, own, "its status", func(ctx context.Context) (*clientv3.StatusResponse, error) { return own.Status(ctx, m.client) })
+		get(t, own, "any") // Status does not wait until the member has applied its log
+		st := ask(t, "its status", func(ctx context.Context) (*clientv3.StatusResponse, error) { return own.Status(ctx, m.client) })
 		if x := listed(t, own, m); x == nil || x.ID != ids[m.name] || x.IsLearner || st.Header.MemberId != ids[m.name] || st.IsLearner {
 			t.Errorf("%s was added as %x, is listed as %v, and calls itself %x", m.name, ids[m.name], x, st.Header.MemberId)
 		}
 	}
 	gone := ms[3]
-	left := ask(t, c, "it is removed", func(ctx context.Context) (*clientv3.MemberRemoveResponse, error) {
+	c = dial(t, ms[:3]...) // the removed member may end before it responds
+	left := ask(t, "it is removed", func(ctx context.Context) (*clientv3.MemberRemoveResponse, error) {
 		return c.MemberRemove(ctx, ids[gone.name])
 	})
 	if code := gone.exit(); code != 3 || len(left.Members) != 3 {
@@ -157,12 +159,12 @@ func TestPeerURLsSayTLS(t *testing.T) {
 	first.start()
 	ready(t, first)
 	c, url := dial(t, first), []string{"https://" + m.peer}
-	added := ask(t, c, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) { return c.MemberAdd(ctx, url) }).Member
+	added := ask(t, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) { return c.MemberAdd(ctx, url) }).Member
 	m.args = []string{"--join-only", "--seeds", first.peer}
 	m.certify(ca)
 	m.start()
 	ready(t, m)
-	all := ask(t, c, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
+	all := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
 	for _, x := range all {
 		if want := "https://" + first.peer; x.ID == added.ID && (!slices.Equal(x.PeerURLs, url) || x.Name != "n2") || x.Name == "n1" && x.PeerURLs[0] != want {
 			t.Errorf("listed as %v", x)
@@ -178,10 +180,10 @@ func TestMemberAddUpdateMove(t *testing.T) {
 	ms := formed(t)
 	c := dial(t, ms...)
 	m := newMember(t, "n4", "--join-only", "--seeds", ms[0].peer)
-	added := ask(t, c, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
+	added := ask(t, "it is announced", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
 		return c.MemberAdd(ctx, []string{"http://127.0.0.1:1"})
 	}).Member
-	ask(t, c, "its address is corrected", func(ctx context.Context) (*clientv3.MemberUpdateResponse, error) {
+	ask(t, "its address is corrected", func(ctx context.Context) (*clientv3.MemberUpdateResponse, error) {
 		return c.MemberUpdate(ctx, added.ID, []string{"http://" + m.peer})
 	})
 	m.start()
@@ -200,7 +202,7 @@ func TestMemberAddUpdateMove(t *testing.T) {
 	if _, err := c.MemberUpdate(ctx, was.ID, []string{"http://" + m.peer}); !errors.Is(err, rpctypes.ErrPeerURLExist) {
 		t.Errorf("to another's address: %v", err)
 	}
-	ask(t, c, "it is to move", func(ctx context.Context) (*clientv3.MemberUpdateResponse, error) {
+	ask(t, "it is to move", func(ctx context.Context) (*clientv3.MemberUpdateResponse, error) {
 		return c.MemberUpdate(ctx, was.ID, []string{"http://" + moved.peer})
 	})
 	if x := listed(t, c, moved); x == nil || x.ID != was.ID {

@@ -39,15 +39,15 @@ func TestUsersOverRestarts(t *testing.T) {
 	ready(t, ms...)
 	open := dial(t, ms...)
 	for _, user := range []string{"root", "ann"} {
-		ask(t, open, "add a user", func(ctx context.Context) (any, error) { return open.UserAdd(ctx, user, user) })
+		ask(t, "add a user", func(ctx context.Context) (any, error) { return open.UserAdd(ctx, user, user) })
 	}
-	ask(t, open, "grant root", func(ctx context.Context) (any, error) { return open.UserGrantRole(ctx, "root", "root") })
-	ask(t, open, "add a role", func(ctx context.Context) (any, error) { return open.RoleAdd(ctx, "app") })
-	ask(t, open, "grant a permission", func(ctx context.Context) (any, error) {
+	ask(t, "grant root", func(ctx context.Context) (any, error) { return open.UserGrantRole(ctx, "root", "root") })
+	ask(t, "add a role", func(ctx context.Context) (any, error) { return open.RoleAdd(ctx, "app") })
+	ask(t, "grant a permission", func(ctx context.Context) (any, error) {
 		return open.RoleGrantPermission(ctx, "app", "app/", "app0", clientv3.PermissionType(clientv3.PermReadWrite))
 	})
-	ask(t, open, "grant the role", func(ctx context.Context) (any, error) { return open.UserGrantRole(ctx, "ann", "app") })
-	ask(t, open, "enable", func(ctx context.Context) (any, error) { return open.AuthEnable(ctx) })
+	ask(t, "grant the role", func(ctx context.Context) (any, error) { return open.UserGrantRole(ctx, "ann", "app") })
+	ask(t, "enable", func(ctx context.Context) (any, error) { return open.AuthEnable(ctx) })
 
 	ann, root := dialAs(t, "ann", ms...), dialAs(t, "root", ms...)
 	put := func(what string) {
@@ -84,7 +84,7 @@ func TestUsersOverRestarts(t *testing.T) {
 	// What a member misses while it is down holds there when it is back.
 	down := follower(ms, leader(t, ms))
 	down.Kill()
-	ask(t, root, "revoke the role", func(ctx context.Context) (any, error) { return root.UserRevokeRole(ctx, "ann", "app") })
+	ask(t, "revoke the role", func(ctx context.Context) (any, error) { return root.UserRevokeRole(ctx, "ann", "app") })
 	down.start()
 	ready(t, down)
 	for _, m := range ms {

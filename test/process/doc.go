@@ -1,13 +1,9 @@
-// Package process holds the tests that run muster as its users do: the built
-// program, several real processes, real sockets and disks, kill -9 and wiped
-// directories, and etcd's own client. It is no library; there is nothing to
-// import.
+// Package process tests the muster program as its users run it: as several processes
+// with real sockets and disks, with etcd's client, kill -9 and wiped directories.
 //
-// Tests run beside each other, those excepted that say how long something may
-// take, or that elections are few, or whose clients work as fast as they can.
+// Tests run in parallel, except those that depend on timing, count elections, or write
+// as fast as they can.
 //
-// Tests that need network namespaces skip with the reason unless they run as
-// root with iproute2 installed, and those of a disk that stalls unless there is
-// strace, too; with MUSTER_REQUIRE_ROOT_TESTS=1, as in CI,
-// they fail instead of skipping.
+// Some tests need root, and iproute2 or strace. Without these they are skipped, or fail
+// if MUSTER_REQUIRE_ROOT_TESTS=1 is set, as in CI.
 package process

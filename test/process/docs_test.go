@@ -36,10 +36,14 @@ func TestDocumentedCommands(t *testing.T) {
 			if strings.Count(script, "muster ") < 5 {
 				t.Fatalf("%s has no commands:\n%s", tt.page, script)
 			}
+			script = clientCommand.ReplaceAllString(script, "$0 "+longTimeout)
 			runScript(t, script, "MUSTER_ENDPOINT="+endpoint)
 		})
 	}
 }
+
+// clientCommand matches the start of the documented commands that connect to a member.
+var clientCommand = regexp.MustCompile(`(?m)^muster (put|get|status|why|members|plan|leave|snapshot save)\b`)
 
 // shellBlocks returns the text of all code blocks that are marked as sh.
 func shellBlocks(page string) string {
@@ -88,6 +92,10 @@ func runScript(t *testing.T, script string, env ...string) {
 	}
 	if code := shell.ExitCode(); code != 0 {
 		t.Fatalf("exit code %d:\n%s", code, shell.Output())
+	}
+	// A get of a missing key succeeds, too.
+	if strings.Contains(shell.Output(), "no such key") {
+		t.Error("a key is missing")
 	}
 	t.Log(shell.Output())
 }

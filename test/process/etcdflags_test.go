@@ -52,7 +52,7 @@ func TestInitialClusterStateIsIgnored(t *testing.T) {
 	}
 	c := dial(t, three...)
 	fill(t, c, "a", 5)
-	added := ask(t, c, "a fourth is added", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
+	added := ask(t, "a fourth is added", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
 		r, err := c.MemberAdd(ctx, []string{"http://" + ms[3].peer})
 		if errors.Is(err, rpctypes.ErrPeerURLExist) { // the first answer was lost
 			return &clientv3.MemberAddResponse{Member: listed(t, c, ms[3])}, nil
@@ -65,6 +65,10 @@ func TestInitialClusterStateIsIgnored(t *testing.T) {
 		t.Errorf("added as %v, listed as %v", added, x)
 	}
 	for i, state := range []string{"existing", "new"} {
+		old, err := ms[i].status()
+		if err != nil {
+			t.Fatal(err)
+		}
 		ms[i].Kill()
 		ms[i].wipe()
 		ms[i].asEtcd(state, three...)
@@ -72,7 +76,8 @@ func TestInitialClusterStateIsIgnored(t *testing.T) {
 		full(t, dial(t, ms[i]), "a", 5)
 		eventually(t, ms[i].name+" has taken the place of the one that it was", func() bool {
 			s, err := ms[3].status()
-			return err == nil && len(s.Members) == len(ms)
+			_, stillListed := s.Member(old.Self.ID)
+			return err == nil && !stillListed && len(s.Members) == len(ms)
 		})
 		voters(t, ms[3], 3)
 	}

@@ -114,7 +114,7 @@ func TestAsKubeadmStarts(t *testing.T) {
 	}
 	c := dialTLS(t, &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true}, m) //nolint:gosec // what is asked of the client is of interest
 	put(t, c, "/registry/a", "b")
-	all := ask(t, c, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
+	all := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
 	if len(all) != 1 || !slices.Equal(all[0].PeerURLs, []string{"https://" + m.peer}) || !slices.Equal(all[0].ClientURLs, []string{"https://" + m.client}) {
 		t.Errorf("listed: %v", all)
 	}
@@ -163,7 +163,7 @@ func TestAsEndToEndTestsWithAutoTLS(t *testing.T) {
 	}
 	c := dialTLS(t, &tls.Config{InsecureSkipVerify: true}, ms...) //nolint:gosec // there is nothing to verify it by
 	put(t, c, "a", "1")
-	all := ask(t, c, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
+	all := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
 	for _, x := range all {
 		if !strings.HasPrefix(x.PeerURLs[0], "https://") {
 			t.Errorf("listed: %v", x)

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -142,7 +143,7 @@ func TestDiskFull(t *testing.T) {
 	eventually(t, "why no longer says that the disk is full", func() bool { return !strings.Contains(m.why(), "disk_full") })
 
 	// A full disk doesn't keep it from stopping, but from starting.
-	if err := os.WriteFile(fill, make([]byte, freeMiB(t, disk)<<20), 0o644); err != nil {
+	if err := os.WriteFile(fill, make([]byte, freeMiB(t, disk)<<20), 0o644); err != nil && !errors.Is(err, syscall.ENOSPC) { // the member writes too
 		t.Fatal(err)
 	}
 	eventually(t, "the disk is full again", func() bool {

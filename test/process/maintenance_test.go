@@ -22,7 +22,7 @@ import (
 func hashOf(t *testing.T, m *member, rev int64) *clientv3.HashKVResponse {
 	t.Helper()
 	c := dial(t, m)
-	return ask(t, c, fmt.Sprintf("the hash of %s at revision %d", m.name, rev), func(ctx context.Context) (*clientv3.HashKVResponse, error) {
+	return ask(t, fmt.Sprintf("the hash of %s at revision %d", m.name, rev), func(ctx context.Context) (*clientv3.HashKVResponse, error) {
 		return c.HashKV(ctx, m.client, rev)
 	})
 }
@@ -51,7 +51,8 @@ func TestSnapshotUnderLoadThenRestore(t *testing.T) {
 			}
 		}
 	}()
-	eventually(t, "some was written", func() bool { return get(t, c, "key20") != "" })
+	source := dial(t, ms[1])
+	eventually(t, "the member that is saved has some writes", func() bool { return get(t, source, "key20") != "" })
 	file := filepath.Join(t.TempDir(), "backup")
 	if out, code := muster(t, "snapshot", "save", file, "--endpoint", ms[1].client); code != 0 {
 		t.Fatalf("snapshot save: %d\n%s", code, out)
@@ -144,7 +145,9 @@ func TestCorruptMemberIsFound(t *testing.T) {
 	ready(t, ms...)
 	c := dial(t, ms...)
 	put(t, c, "a", "1")
-	bad := follower(ms, leader(t, ms))
+	good := leader(t, ms)
+	bad := follower(ms, good)
+	same(t, good, bad)
 	s, err := bad.status()
 	if err != nil {
 		t.Fatal(err)
@@ -172,8 +175,9 @@ func TestCorruptMemberIsFound(t *testing.T) {
 	bad.start()
 	eventually(t, "the new member holds what the others do", func() bool {
 		s, err := bad.status()
-		return err == nil && s.Stage == "member" && hashOf(t, bad, 0).Hash == hashOf(t, ms[0], 0).Hash
+		return err == nil && s.Stage == "member" && hashOf(t, bad, 0).Hash == hashOf(t, good, 0).Hash
 	})
+	c = dial(t, good) // other members may learn later that the alarm is disarmed
 	if _, err := c.AlarmDisarm(ctx, &clientv3.AlarmMember{}); err != nil {
 		t.Fatal(err)
 	}

@@ -18,8 +18,11 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/loopback"
@@ -33,6 +36,9 @@ const patience = 2 * time.Minute
 
 // attempt is the timeout of a request that is repeated if it fails.
 const attempt = 20 * time.Second
+
+// longTimeout is a flag for client commands, whose default is too short for a busy machine.
+const longTimeout = "--timeout=1m"
 
 // TestMain runs more tests at once than there are cores, if nobody says how many:
 // most of what a test does is wait.
@@ -262,23 +268,46 @@ func dial(t *testing.T, ms ...*member) *clientv3.Client {
 	return c
 }
 
-func put(t *testing.T, c *clientv3.Client, key, value string) {
+// retryUnavailable calls request until it succeeds. On a busy machine an election can
+// interrupt any request, so the code Unavailable is retried. Other errors fail the test.
+func retryUnavailable(t *testing.T, what string, request func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if _, err := c.Put(ctx, key, value); err != nil {
-		t.Fatalf("put %s: %v", key, err)
-	}
+	eventually(t, what, func() bool {
+		err := request(ctx)
+		if err == nil {
+			return true
+		}
+		code := status.Code(err)
+		if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+			code = e.Code()
+		}
+		if code != codes.Unavailable {
+			t.Fatalf("%s: %v", what, err)
+		}
+		t.Logf("%s: %v; retrying", what, err)
+		return false
+	})
 }
 
+// put writes a key at least once.
+func put(t *testing.T, c *clientv3.Client, key, value string) {
+	t.Helper()
+	retryUnavailable(t, "put "+key, func(ctx context.Context) error {
+		_, err := c.Put(ctx, key, value)
+		return err
+	})
+}
+
+// get returns the value of a key by a linearizable read, or "" if there is no such key.
 func get(t *testing.T, c *clientv3.Client, key string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	r, err := c.Get(ctx, key)
-	if err != nil {
-		t.Fatalf("get %s: %v", key, err)
-	}
+	var r *clientv3.GetResponse
+	retryUnavailable(t, "get "+key, func(ctx context.Context) (err error) {
+		r, err = c.Get(ctx, key)
+		return err
+	})
 	if len(r.Kvs) == 0 {
 		return ""
 	}
@@ -290,6 +319,9 @@ func muster(t *testing.T, args ...string) (string, int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+	if slices.Contains(args, "--endpoint") {
+		args = append(slices.Clip(args), longTimeout)
+	}
 	out, err := exec.CommandContext(ctx, testproc.Muster(t), args...).CombinedOutput()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {

@@ -105,7 +105,10 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	for range 4 {
 		before := strings.Count(n2.Output(), "snapshot at index")
 		eventually(t, "the snapshot makes progress", func() bool {
-			return strings.Count(n2.Output(), "snapshot at index") > before
+
+			// On a busy machine the transfer may end before the last cut.
+			return strings.Count(n2.Output(), "snapshot at index") > before || strings.Contains(n2.Output(), "installed the snapshot")
+
 		})
 		line.cut()
 	}

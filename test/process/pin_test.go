@@ -19,8 +19,8 @@ func TestAllDisksWipedButAPin(t *testing.T) {
 		m.start()
 	}
 	id := ready(t, ms...)
+	killAll(ms, true) // or the first wiped node could join the two that still run
 	for _, m := range ms {
-		m.Kill()
 		m.wipe()
 		m.start()
 	}

@@ -39,16 +39,21 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 	five := []string{"policy", "set", "target-voters=5"}
 	changes := [][]string{{"policy", "set", "target-voters=3"}, five, {"remove", "n5", "--below-floor"}, nil}
 	for round, end := 0, time.Now().Add(20*time.Second); time.Now().Before(end) || round < len(changes); round++ {
-		change(t, ms[round%3], changes[round%len(changes)])
+		stopCommand := change(t, ms[round%3], changes[round%len(changes)])
 		time.Sleep(time.Duration(rand.IntN(60)) * time.Millisecond) // any moment of it
 		killAll(ms, round%2 == 0)
+		stopCommand() // or it could make its change in a later round
 		restart(t, ms)
+		put(t, dial(t, ms[0]), "round", fmt.Sprint(round)) // commits a change that is still in the log
 		agree(t, ms)
 		if got := ready(t, ms...); got != id {
 			t.Fatalf("round %d: it is cluster %s, and was %s", round, got, id)
 		}
 	}
-	change(t, ms[0], five)
+	eventually(t, "the policy asks for five voters", func() bool {
+		_, code := muster(t, append(five, "--endpoint", ms[0].client)...)
+		return code == 0
+	})
 	voters(t, ms[0], 5)
 	l.end()
 	for _, m := range ms {
@@ -57,11 +62,11 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 	l.check(dial(t, ms...))
 }
 
-// change has a command running, which has time until the test ends.
-func change(t *testing.T, m *member, words []string) {
+// change starts a muster command against m, and returns a function that kills it.
+func change(t *testing.T, m *member, words []string) (stop func()) {
 	t.Helper()
 	if words == nil {
-		return
+		return func() {}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	cmd := exec.CommandContext(ctx, testproc.Muster(t), append(words, "--endpoint", m.client)...)
@@ -69,12 +74,10 @@ func change(t *testing.T, m *member, words []string) {
 		cancel()
 		t.Fatal(err)
 	}
-	ended := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // whom it asked is killed
-		close(ended)
-	}()
-	t.Cleanup(func() { cancel(); <-ended })
+	return func() {
+		cancel()
+		_ = cmd.Wait() // it may fail, because the member was killed
+	}
 }
 
 // killAll ends all at once, or one after the other in any order.

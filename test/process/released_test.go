@@ -256,6 +256,7 @@ func content(t *testing.T, m *member) string {
 			t.Fatal(err)
 		}
 	}
+	get(t, c, "any") // HashKV does not wait until the member has applied its log
 	// The hash covers all keys since the last compaction, with their revisions.
 	hash, err := c.HashKV(ctx, m.client, 0)
 	try(err)

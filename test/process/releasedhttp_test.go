@@ -88,7 +88,7 @@ func describeHTTP(t *testing.T, program string, ms []*member) []string {
 	t.Helper()
 	var all []string
 	for _, command := range [][]string{{"put", "k", "v"}, {"del", "k"}, {"snapshot", "save", filepath.Join(t.TempDir(), "snapshot")}} {
-		out, err := exec.CommandContext(t.Context(), program, append(command, "--output", "json", "--endpoint", ms[0].client)...).Output()
+		out, err := exec.CommandContext(t.Context(), program, append(command, longTimeout, "--output", "json", "--endpoint", ms[0].client)...).Output()
 		var fields map[string]any
 		if err == nil {
 			err = json.Unmarshal(out, &fields)

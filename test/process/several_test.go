@@ -30,7 +30,7 @@ func TestSeveralAddresses(t *testing.T) {
 	c := dial(t, &member{client: more[1]}) // of the second it takes no note: a learner
 	urls := func(want ...string) func() bool {
 		return func() bool {
-			all := ask(t, c, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
+			all := ask(t, "the list", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
 			for _, m := range all {
 				if m.Name == "n1" {
 					return slices.Equal(m.ClientURLs, want) && slices.Equal(m.PeerURLs, []string{"http://" + own})

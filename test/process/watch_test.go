@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 )
@@ -48,16 +50,22 @@ func (o *observers) watch(ctx context.Context, i int, ms []*member) {
 		return
 	}
 	defer c.Close()
-	for r := range c.Watch(clientv3.WithRequireLeader(ctx), "told/", clientv3.WithPrefix(), clientv3.WithRev(1), clientv3.WithPrevKV()) {
-		if r.Err() != nil && ctx.Err() == nil {
-			o.t.Errorf("observer %d: %v", i, r.Err())
+	// A slow election ends the watch. Like a real client, the observer then starts a
+	// new one after the last revision that it has seen.
+	for lostLeader := true; lostLeader; {
+		lostLeader = false
+		for r := range c.Watch(clientv3.WithRequireLeader(ctx), "told/", clientv3.WithPrefix(), clientv3.WithRev(o.last[i]+1), clientv3.WithPrevKV()) {
+			lostLeader = errors.Is(r.Err(), rpctypes.ErrNoLeader)
+			if r.Err() != nil && !lostLeader && ctx.Err() == nil {
+				o.t.Errorf("observer %d: %v", i, r.Err())
+			}
+			o.mu.Lock()
+			for _, e := range r.Events {
+				o.heard[i] = append(o.heard[i], describeEvent(e))
+				o.last[i] = e.Kv.ModRevision
+			}
+			o.mu.Unlock()
 		}
-		o.mu.Lock()
-		for _, e := range r.Events {
-			o.heard[i] = append(o.heard[i], describeEvent(e))
-			o.last[i] = e.Kv.ModRevision
-		}
-		o.mu.Unlock()
 	}
 }
 
