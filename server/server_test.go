@@ -387,7 +387,7 @@ func TestClusterStatusAsksTheOthers(t *testing.T) {
 	if c.Match != 4 || c.Applied != 0 || c.Err != "no answer at "+gone+": connect: connection refused" {
 		t.Errorf("the one that doesn't answer: %+v", c)
 	}
-	if !strings.Contains(d.Err, "not d") {
+	if !strings.Contains(d.Err, "another node responds") {
 		t.Errorf("somebody else at its address: %+v", d)
 	}
 	if !strings.Contains(e.Err, "no client address") {
