@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -18,7 +19,7 @@ import (
 const (
 	startTimeout = 30 * time.Second // for electing a leader and a first put through each member
 	opTimeout    = 5 * time.Second
-	readyTimeout = 60 * time.Second // for preparing a load
+	readyTimeout = 5 * time.Minute // for preparing a load
 )
 
 // withServers starts the members of a system with empty directories, calls f, and
@@ -71,14 +72,26 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	if j.workers > 0 {
 		workers = j.workers
 	}
+	// Reading metrics would disturb the window, so allocations include the warm-up.
+	var ops atomic.Int64
+	counted := func(ctx context.Context, worker, n int) error {
+		ops.Add(1)
+		return j.do(ctx, worker, n)
+	}
+	allocsBefore, err := srv.allocations()
+	if err != nil {
+		return err
+	}
 	sample.Window, err = measure.Run(ctx, measure.Plan{
 		Workers: workers, WarmUp: s.warmUp, Duration: s.duration, Timeout: opTimeout, Before: j.before,
-	}, j.do, srv.usage)
+	}, counted, srv.usage)
 	if err != nil {
 		return err
 	}
 	sample.Note = leaderChange(ctx, probes, before)
-	return nil
+	allocs, err := srv.allocations()
+	sample.Allocs = (allocs - allocsBefore) / float64(max(ops.Load(), 1))
+	return err
 }
 
 // spread returns the member for each connection.

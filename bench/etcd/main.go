@@ -55,7 +55,7 @@ func parse(args []string) (settings, error) {
 	var s settings
 	var only, load, names, targets, clients, etcd, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
-	f.StringVar(&only, "only", "puts,reads,txn,watch,lease", "`suites` to run, separated by commas")
+	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory", "`suites` to run, separated by commas")
 	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
 	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")
 	f.StringVar(&targets, "to", toLeader+","+toAll, "members that the clients connect to: leader (puts and keep-alives only), all")

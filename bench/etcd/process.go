@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"strings"
 
 	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/loopback"
@@ -57,6 +60,25 @@ func (s *servers) usage() (measure.Usage, error) {
 		}
 		sum.CPU += u.CPU
 		sum.RSS += u.RSS
+	}
+	return sum, nil
+}
+
+// allocations returns how many heap objects the members have allocated together.
+func (s *servers) allocations() (sum float64, err error) {
+	for _, m := range s.members {
+		resp, err := (&http.Client{Timeout: opTimeout}).Get("http://" + m.Client + "/metrics")
+		if err != nil {
+			return 0, err
+		}
+		text, err := io.ReadAll(resp.Body)
+		_, value, _ := strings.Cut(string(text), "\ngo_memstats_mallocs_total ")
+		var n float64
+		_, scanErr := fmt.Sscan(value, &n)
+		if err := errors.Join(err, scanErr, resp.Body.Close()); err != nil {
+			return 0, fmt.Errorf("read the allocations of %s: %w", m.Name, err)
+		}
+		sum += n
 	}
 	return sum, nil
 }

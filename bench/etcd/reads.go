@@ -34,7 +34,7 @@ func reads() []load {
 	}
 	read := func(name string, do func(*rig, ...clientv3.OpOption) func(context.Context, int, int) error, opts ...clientv3.OpOption) load {
 		return load{name: name, unit: "reads", targets: []string{toAll}, start: func(ctx context.Context, r *rig, _ int) (job, error) {
-			return job{do: do(r, opts[:len(opts):len(opts)]...)}, fill(ctx, r)
+			return job{do: do(r, opts[:len(opts):len(opts)]...)}, fill(ctx, r, readKeys)
 		}}
 	}
 	return []load{
@@ -52,15 +52,15 @@ func expect(err error, keys int, resp *clientv3.GetResponse) error {
 	return err
 }
 
-// fill puts the keys for the reads, unless they exist.
-func fill(ctx context.Context, r *rig) error {
-	resp, err := r.conns[0].Get(ctx, readKey(0), clientv3.WithRange(readKey(readKeys)), clientv3.WithCountOnly())
-	if err != nil || resp.Count == readKeys {
+// fill puts n keys for the reads, unless they exist.
+func fill(ctx context.Context, r *rig, n int) error {
+	resp, err := r.conns[0].Get(ctx, readKey(0), clientv3.WithRange(readKey(n)), clientv3.WithCountOnly())
+	if err != nil || resp.Count == int64(n) {
 		return err
 	}
-	for from := 0; from < readKeys; from += fillBatch {
+	for from := 0; from < n; from += fillBatch {
 		ops := make([]clientv3.Op, 0, fillBatch)
-		for i := range fillBatch {
+		for i := range min(fillBatch, n-from) {
 			ops = append(ops, clientv3.OpPut(readKey(from+i), r.value))
 		}
 		if _, err := r.conns[0].Txn(ctx).Then(ops...).Commit(); err != nil {

@@ -26,8 +26,11 @@ func (s settings) points(u suite, about measure.About) []point {
 	var ps []point
 	for _, l := range u.loads {
 		report := &measure.Report{About: about, Title: l.name, Unit: l.unit, Systems: s.systems, Subject: "muster"}
+		if l.clients == nil {
+			l.clients = s.clients
+		}
 		for _, target := range l.targets {
-			for _, n := range s.clients {
+			for _, n := range l.clients {
 				if slices.Contains(s.targets, target) {
 					ps = append(ps, point{load: l, clients: n, target: target, report: report})
 				}

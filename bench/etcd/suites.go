@@ -26,6 +26,7 @@ type load struct {
 	name    string
 	unit    string // what an operation is, in the plural
 	targets []string
+	clients []int // nil: those of the flag -clients
 	// start prepares the load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
 }
@@ -59,6 +60,7 @@ func suites() []suite {
 		{name: "txn", loads: txns()},
 		{name: "watch", loads: watches()},
 		{name: "lease", loads: leases()},
+		{name: "memory", fresh: true, loads: memory()},
 	}
 }
 

@@ -16,7 +16,7 @@ func txns() []load {
 	type txn = func(ctx context.Context, r *rig, c *clientv3.Client, worker int, seen []int64) error
 	of := func(name string, pick func(n int) txn) load {
 		return load{name: name, unit: "txns", targets: []string{toAll}, start: func(ctx context.Context, r *rig, n int) (job, error) {
-			if err := fill(ctx, r); err != nil {
+			if err := fill(ctx, r, readKeys); err != nil {
 				return job{}, err
 			}
 			seen := make([][]int64, n) // per worker: the revision at which it last saw each of its keys

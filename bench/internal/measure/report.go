@@ -59,7 +59,7 @@ func (r *Report) WriteRows(w io.Writer) error {
 	}
 	var lines bytes.Buffer
 	t := tabwriter.NewWriter(&lines, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintf(t, "clients\tto\tsystem\t%s/s\tp50 ms\tp99 ms\tCPU µs/op\tclient µs/op\tRSS MiB\terrors\trounds\t\n", r.Unit)
+	fmt.Fprintf(t, "clients\tto\tsystem\t%s/s\tp50 ms\tp99 ms\tCPU µs/op\tclient µs/op\tRSS MiB\tallocs/op\terrors\trounds\t\n", r.Unit)
 	for _, c := range r.cells() {
 		for _, s := range r.Systems {
 			r.writeMedians(t, c, s)
@@ -69,7 +69,7 @@ func (r *Report) WriteRows(w io.Writer) error {
 				r.writeRatios(t, c, s)
 			}
 		}
-		fmt.Fprintln(t, "\t\t\t\t\t\t\t\t\t\t\t") // an empty line that keeps the columns aligned
+		fmt.Fprintln(t, "\t\t\t\t\t\t\t\t\t\t\t\t") // an empty line that keeps the columns aligned
 	}
 	if err := t.Flush(); err != nil {
 		return err
@@ -91,8 +91,12 @@ func (r *Report) writeMedians(t io.Writer, c cell, system string) {
 		errs += s.Errors
 	}
 	med := func(f func(Window) float64) float64 { return median(each(ss, f)) }
-	fmt.Fprintf(t, "%d\t%s\t%s\t%.0f\t%.2f\t%.2f\t%.1f\t%.1f\t%.0f\t%d\t%d\t\n", c.clients, c.target, system,
-		med(perSecond), med(p50), med(p99), med(cpuPerOp), med(ownCPU), med(rss)/(1<<20), errs, len(ss))
+	allocated := "-"
+	if n := med(allocs); n > 0 {
+		allocated = fmt.Sprintf("%.0f", n)
+	}
+	fmt.Fprintf(t, "%d\t%s\t%s\t%.0f\t%.2f\t%.2f\t%.1f\t%.1f\t%.0f\t%s\t%d\t%d\t\n", c.clients, c.target, system,
+		med(perSecond), med(p50), med(p99), med(cpuPerOp), med(ownCPU), med(rss)/(1<<20), allocated, errs, len(ss))
 }
 
 func (r *Report) writeRatios(t io.Writer, c cell, peer string) {
@@ -106,8 +110,8 @@ func (r *Report) writeRatios(t io.Writer, c cell, peer string) {
 	if len(r.ratios(c, peer, perSecond)) == 0 {
 		return
 	}
-	fmt.Fprintf(t, "\t\t%s/%s\t%s\t%s\t%s\t%s\t%s\t%s\t\t\t\n", r.Subject, peer,
-		ratio(perSecond), ratio(p50), ratio(p99), ratio(cpuPerOp), ratio(ownCPU), ratio(rss))
+	fmt.Fprintf(t, "\t\t%s/%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t\t\t\n", r.Subject, peer,
+		ratio(perSecond), ratio(p50), ratio(p99), ratio(cpuPerOp), ratio(ownCPU), ratio(rss), ratio(allocs))
 }
 
 // writeNotes writes notes and errors, which the medians don't show.
@@ -164,6 +168,7 @@ func p50(w Window) float64       { return w.P50 }
 func p99(w Window) float64       { return w.P99 }
 func cpuPerOp(w Window) float64  { return w.CPUPerOp }
 func ownCPU(w Window) float64    { return w.OwnCPU }
+func allocs(w Window) float64    { return w.Allocs }
 func rss(w Window) float64       { return float64(w.RSS) }
 
 func each(ss []Sample, f func(Window) float64) []float64 {

@@ -1,0 +1,34 @@
+package main
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+)
+
+// memory returns the loads that show resident memory in typical states. Each has a fixed
+// number of clients.
+func memory() []load {
+	of := func(name, unit string, clients int, start func(context.Context, *rig, int) (job, error)) load {
+		return load{name: "memory: " + name, unit: unit, targets: []string{toAll}, clients: []int{clients}, start: start}
+	}
+	return []load{
+		of("idle, with ten reads a second", "reads", 1, func(_ context.Context, r *rig, _ int) (job, error) {
+			return job{do: func(ctx context.Context, worker, n int) error {
+				time.Sleep(100 * time.Millisecond)
+				_, err := r.conn(worker, n).Get(ctx, "idle")
+				return err
+			}}, nil
+		}),
+		of("under puts", "puts", 1000, puts().start),
+		of("1000 watches, each with puts of its key", "puts", 1000, func(ctx context.Context, r *rig, n int) (job, error) {
+			return ownKeys(ctx, r, n, false)
+		}),
+		of("all keys of -keys stored, under random reads", "reads", 100, func(ctx context.Context, r *rig, _ int) (job, error) {
+			return job{do: func(ctx context.Context, worker, n int) error {
+				resp, err := r.conn(worker, n).Get(ctx, readKey(rand.IntN(r.keys)))
+				return expect(err, 1, resp)
+			}}, fill(ctx, r, r.keys)
+		}),
+	}
+}
