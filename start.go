@@ -162,23 +162,20 @@ func (s *starting) open(dir *datadir.Dir) (node.Config, error) {
 		Disk: member.Disk{Log: log, Snapshots: snapshots, State: dir, Pin: pin, Machine: s.machine, Opened: opened},
 	},
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes, Owned: []io.Closer{dir},
-		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent, Space: space(cfg, dir), Room: s.room,
+		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
+		DataDir: dir.Path(), DiskSpace: diskSpace(cfg, dir), Room: s.room,
 		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip,
 	}, nil
 }
 
-// space returns a function that measures the free space for the data directory.
-func space(cfg Config, dir *datadir.Dir) func() (node.Space, error) {
-	return func() (node.Space, error) {
-		if cfg.DiskSpace != nil {
-			free, total, err := cfg.DiskSpace()
-			return node.Space{Dir: dir.Path(), Free: free, Total: total}, err
-		}
+// diskSpace returns a function that measures the space for the data directory.
+func diskSpace(cfg Config, dir *datadir.Dir) func() (free, total int64, err error) {
+	if cfg.DiskSpace != nil {
+		return cfg.DiskSpace
+	}
+	return func() (free, total int64, err error) {
 		u, err := dir.FS().Usage(dir.Path())
-		if err != nil {
-			return node.Space{}, err
-		}
-		return node.Space{Dir: dir.Path(), Free: int64(min(u.Free, math.MaxInt64)), Total: int64(min(u.Total, math.MaxInt64))}, nil
+		return int64(min(u.Free, math.MaxInt64)), int64(min(u.Total, math.MaxInt64)), err
 	}
 }
 

@@ -1,9 +1,12 @@
 // Package diagnose explains what a node or a cluster waits for, and what ends
 // the wait.
 //
-// Its table has the codes, texts and ways out of all reasons, and the test of
-// this package writes the tables of docs/why.md from it. Other packages know the
-// facts: they name a row of the table and pass the facts to [Reason].
+// [Why] and [Survey] are pure functions from the [State] of a node to reasons. The
+// codes, texts and ways out of all reasons are in table.go, from which a test writes
+// the tables of docs/why.md.
+//
+// The packages in internal/core know a reason as a result of their own decisions. They
+// name its row of the table and pass the facts to [Reason].
 package diagnose
 
 import (
@@ -18,7 +21,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Part is the name of a text of the table that can be a fact of another text.
+// Part names a phrase in the map parts. If the value of a fact is a Part, that phrase is
+// inserted.
 type Part string
 
 // Reason returns the reason in the row of the table that is called key. Facts are
@@ -49,8 +53,8 @@ func Refused(id cluster.NodeID, key string, facts ...any) *event.Reason {
 	return &r
 }
 
-// Fix returns what to do about a refused connection, as a fact. It mentions the
-// name of the refused member.
+// Fix returns the phrase that says what to do about a refused connection. The phrase may need
+// the fact "name", the name of the refused member.
 func Fix(code wire.RefusalCode) Part {
 	if fix := Part("fix:" + code); parts[fix] != "" {
 		return fix

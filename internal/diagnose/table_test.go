@@ -81,7 +81,7 @@ func italic(fact string) string {
 }
 
 var (
-	argument = regexp.MustCompile(`diagnose\.(?:Reason\(|Refused\([^",]+, |About\([^",]+, [^",]+, )"([a-z_:]+)"`)
+	argument = regexp.MustCompile(`(?:diagnose\.|[ {])(?:Reason\(|Refused\([^",]+, |About\([^",]+, [^",]+, )"([a-z_:]+)"`)
 	constant = regexp.MustCompile(`\b(?:why|code)[A-Z]\w* += "([a-z_]+)"`)
 )
 

@@ -2,13 +2,10 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
@@ -36,16 +33,15 @@ type skew struct {
 	at          time.Time
 }
 
-// significant reports whether the difference is certainly larger than clockSkew.
-func (s skew) significant() bool { return s.least > clockSkew || s.most < -clockSkew }
-
-func (s skew) String() string {
-	d := (s.least + s.most) / 2
-	way := "ahead of"
-	if d < 0 {
-		d, way = -d, "behind"
+// ahead returns how much a peer's clock is ahead of this node's. It returns 0 unless a recent
+// comparison shows that the clocks certainly differ by more than clockSkew.
+func (c *clocks) ahead(id cluster.NodeID) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.last[id]; time.Since(s.at) < clockExpiry && (s.least > clockSkew || s.most < -clockSkew) {
+		return (s.least + s.most) / 2
 	}
-	return fmt.Sprintf("%v %s", d.Round(100*time.Millisecond), way)
+	return 0
 }
 
 // compareClocks compares this node's clock with that of one peer after another, until the node
@@ -86,18 +82,4 @@ func (n *Node) compareClock(p transport.PeerStatus) {
 	}
 	// The peer has rounded its time down to a millisecond.
 	c.last[p.ID] = skew{least: there.Sub(answered), most: there.Sub(asked) + time.Millisecond, at: answered}
-}
-
-// whyClocks returns a reason for each peer whose clock differs too much.
-func (n *Node) whyClocks(v *member.View) []event.Reason {
-	var out []event.Reason
-	c := &n.clocks
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, p := range n.tr.Peers() {
-		if s, ok := c.last[p.ID]; ok && s.significant() && time.Since(s.at) < clockExpiry {
-			out = append(out, diagnose.About(p.ID, p.Addr, "clock_skew", "node", fmt.Sprintf("%s at %s", v.Name(p.ID), p.Addr), "difference", s))
-		}
-	}
-	return out
 }

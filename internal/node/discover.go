@@ -4,9 +4,6 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/discovery"
-	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/node/member"
 )
 
 // source is a discovery provider with its last result.
@@ -45,25 +42,4 @@ func (n *Node) reported(s *source, addrs []string, err error) {
 	if len(addrs) > 0 {
 		n.call(func() { n.m.Discovered(addrs) })
 	}
-}
-
-// whySources returns a reason for each provider that fails or has found no other node, if this
-// node needs addresses: it has no cluster or no leader.
-func (n *Node) whySources(v *member.View) []event.Reason {
-	if v.InCluster() && v.Status.Leader != 0 {
-		return nil
-	}
-	var out []event.Reason
-	for _, s := range n.sources {
-		s.mu.Lock()
-		found, err := s.found, s.err
-		s.mu.Unlock()
-		switch {
-		case err != nil:
-			out = append(out, diagnose.Reason("discovery_failed", "source", s, "error", err))
-		case !found:
-			out = append(out, diagnose.Reason("discovery_found_nothing", "source", s))
-		}
-	}
-	return out
 }

@@ -1,34 +1,19 @@
 package node
 
 import (
-	"sync/atomic"
+	"context"
 	"time"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/statemachine"
 )
-
-// Space is the free and total space on the disk of the data directory.
-type Space struct {
-	Dir         string
-	Free, Total int64 // bytes
-}
-
-// low reports whether less than 1 GiB is free, or less than 5% on a disk smaller than 20 GiB.
-// An operator then has time to act before the disk is full.
-func (s Space) low() bool { return s.Free < min(s.Total/20, 1<<30) }
-
-// diskWatch is the last result of checkDisk.
-type diskWatch struct {
-	low atomic.Pointer[Space] // nil: there is enough space
-}
 
 // diskInterval is the time between two checks of the free space.
 const diskInterval = 5 * time.Second
 
 // watchDisk checks the free space regularly until the node ends.
 func (n *Node) watchDisk() {
-	if n.cfg.Space == nil {
+	if n.cfg.DiskSpace == nil {
 		return
 	}
 	ticker := time.NewTicker(diskInterval)
@@ -43,30 +28,68 @@ func (n *Node) watchDisk() {
 	}
 }
 
+// checkDisk emits an event when the free space becomes low, and when it no longer is. Less than
+// 1 GiB is low, or less than 5% on a disk smaller than 20 GiB. An operator then has time to act
+// before the disk is full.
 func (n *Node) checkDisk() {
-	s, err := n.cfg.Space()
+	free, total, err := n.cfg.DiskSpace()
 	if err != nil {
 		return // a write will fail if the disk is full
 	}
-	was := n.disk.low.Load() != nil
-	if !s.low() {
-		n.disk.low.Store(nil)
-	} else {
-		n.disk.low.Store(&s)
+	e := event.DiskSpace{Dir: n.cfg.DataDir, Free: free, Total: total, Low: free < min(total/20, 1<<30)}
+	var low *event.DiskSpace
+	if e.Low {
+		low = &e
 	}
-	if s.low() != was {
-		n.emit(event.DiskSpace{Dir: s.Dir, Free: s.Free, Total: s.Total, Low: s.low()})
+	if wasLow := n.diskLow.Swap(low) != nil; wasLow != e.Low {
+		n.emit(e)
 	}
 }
 
-// whyDisk returns a reason if the disk is full or almost full.
-func (n *Node) whyDisk() []event.Reason {
-	if full := n.full(); full != nil {
-		return []event.Reason{diagnose.Reason("disk_full", "error", full)}
+// waitWhenFull makes the log and the data directory wait while the disk is full. When the node
+// has to stop, all waits end, also those of the state machine.
+func (n *Node) waitWhenFull() {
+	machine, _ := n.cfg.Disk.Machine.(statemachine.Waiter)
+	context.AfterFunc(n.ctx, func() {
+		n.cfg.Room.Close()
+		if machine != nil {
+			machine.Interrupt()
+		}
+	})
+	if n.cfg.Room != nil {
+		n.cfg.Room.Begin()
+		n.spawn(n.logDiskFull)
 	}
-	s := n.disk.low.Load()
-	if s == nil {
-		return nil
+}
+
+// diskFull returns the error of a write that waits because the disk is full, or nil if no write
+// waits.
+func (n *Node) diskFull() error {
+	if _, cause := n.cfg.Room.Full(); cause != nil {
+		return cause
 	}
-	return []event.Reason{diagnose.Reason("disk_low", "free", event.Bytes(s.Free), "total", event.Bytes(s.Total), "directory", s.Dir)}
+	if machine, ok := n.cfg.Disk.Machine.(statemachine.Waiter); ok {
+		return machine.WaitsForRoom()
+	}
+	return nil
+}
+
+// logDiskFull logs when writes begin to wait for space on the disk, and when they continue.
+func (n *Node) logDiskFull() {
+	var was error
+	for {
+		changed, full := n.cfg.Room.Full()
+		switch {
+		case full != nil:
+			n.log.Error("the disk is full: no writes until there is room", "err", full)
+		case was != nil:
+			n.log.Info("there is room on the disk again: writes go on")
+		}
+		was = full
+		select {
+		case <-changed:
+		case <-n.ctx.Done():
+			return
+		}
+	}
 }

@@ -25,9 +25,10 @@ import (
 type Config struct {
 	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger
 
-	SnapshotRate    int64                 // limit for sending snapshots, in bytes per second; 0: no limit
-	Space           func() (Space, error) // returns the space on the disk of the data directory; nil: unknown
-	Room            *diskio.Room          // lets the log and the data directory wait while the disk is full; nil: they don't wait
+	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
+	DataDir         string                                // for messages
+	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes; nil: unknown
+	Room            *diskio.Room                          // lets the log and the data directory wait while the disk is full; nil: they don't wait
 	MaxCommandBytes int
 	Owned           []io.Closer // closed last, in order
 
@@ -64,9 +65,9 @@ type Node struct {
 	live    live
 	sources []*source
 	streams streams
-	disk    diskWatch
-	writing stopwatch // runs while the log is written
-	ticked  stopwatch // restarted at each tick of the event loop
+	diskLow atomic.Pointer[event.DiskSpace] // nil: there is enough free space
+	writing stopwatch                       // runs while the log is written
+	ticked  stopwatch                       // restarted at each tick of the event loop
 	events  *queue[event.Event]
 	clocks  clocks
 
@@ -100,6 +101,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.m = m
 	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
+	n.discover() // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
 	n.spawn(n.loop)
 	n.spawn(n.appender)
@@ -107,8 +109,7 @@ func Start(cfg Config) (*Node, error) {
 	n.spawn(n.deliverEvents)
 	n.spawn(n.compareClocks)
 	n.spawn(n.watchDisk)
-	n.waitForRoom()
-	n.discover()
+	n.waitWhenFull()
 	go n.end()
 	return n, nil
 }

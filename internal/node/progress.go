@@ -2,13 +2,12 @@ package node
 
 import (
 	"errors"
-	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -53,25 +52,6 @@ func (p progress) speed(now time.Time) float64 {
 	return float64(p.at-p.marks[0].at) / d.Seconds()
 }
 
-// text describes the progress, the speed and the remaining time. limit is the maximum speed in
-// bytes per second; 0: no limit.
-func (p progress) text(now time.Time, limit int64) string {
-	text := fmt.Sprintf("%s of %s", event.Bytes(p.at), event.Bytes(p.total))
-	speed := p.speed(now)
-	switch {
-	case limit > 0 && speed > 0:
-		text += fmt.Sprintf(", %s a second of the %s that are allowed", event.Bytes(int64(speed)), event.Bytes(limit))
-	case limit > 0:
-		text += fmt.Sprintf(", at most %s a second", event.Bytes(limit))
-	case speed > 0:
-		text += fmt.Sprintf(", %s a second", event.Bytes(int64(speed)))
-	}
-	if speed > 0 && p.at < p.total {
-		text += fmt.Sprintf(", about %s left", event.Span(int64(float64(p.total-p.at)/speed*1000)))
-	}
-	return text
-}
-
 // failure describes a snapshot that could not be sent or received.
 type failure struct {
 	index uint64
@@ -80,42 +60,24 @@ type failure struct {
 	from  cluster.NodeID // the sender, if this node was the receiver
 }
 
-// failuresLast is how long a failure is reported. The leader soon tries again.
-const failuresLast = time.Minute
-
-// whyStreams returns the reasons about snapshots that are being sent or received, and about
-// those that failed lately.
-func (n *Node) whyStreams(v *member.View) []event.Reason {
-	var out []event.Reason
-	now := time.Now()
-	s := &n.streams
+// transfers returns the snapshots that are being sent or received, and those that failed. limit
+// is the maximum speed of sending in bytes per second; 0: no limit.
+func (s *streams) transfers(now time.Time, limit int64) (out []diagnose.Transfer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	key := "snapshot_sending"
-	if n.cfg.SnapshotRate > 0 {
-		key = "snapshot_sending:limited"
-	}
-	for _, to := range sortedKeys(s.sending) {
+	for _, to := range slices.Sorted(maps.Keys(s.sending)) {
 		p := s.sending[to]
-		out = append(out, diagnose.About(to, "", key, "name", v.Name(to), "index", p.index, "progress", p.text(now, n.cfg.SnapshotRate)))
+		out = append(out, diagnose.Transfer{Peer: to, Index: p.index, Done: p.at, Total: p.total, Speed: p.speed(now), Limit: limit})
 	}
 	if p := s.receiving; p != nil {
-		out = append(out, diagnose.About(s.from, "", "snapshot_receiving", "name", v.Name(s.from), "index", p.index, "progress", p.text(now, 0)))
+		out = append(out, diagnose.Transfer{Peer: s.from, Incoming: true, Index: p.index, Done: p.at, Total: p.total, Speed: p.speed(now)})
 	}
-	failed := func(key string, peer cluster.NodeID, f failure) {
-		if age := now.Sub(f.when); age < failuresLast {
-			out = append(out, diagnose.About(peer, "", key, "name", v.Name(peer), "index", f.index, "time", age, "error", f.err))
-		}
+	for _, to := range slices.Sorted(maps.Keys(s.failed)) {
+		f := s.failed[to]
+		out = append(out, diagnose.Transfer{Peer: to, Index: f.index, Err: f.err, Age: now.Sub(f.when)})
 	}
-	for _, to := range sortedKeys(s.failed) {
-		failed("snapshot_not_sent", to, s.failed[to])
-	}
-	switch f := s.refused; {
-	case f == nil:
-	case errors.Is(f.err, snapshot.ErrNoSpace):
-		failed("disk_full:snapshot", f.from, *f)
-	default:
-		failed("snapshot_not_received", f.from, *f)
+	if f := s.refused; f != nil {
+		out = append(out, diagnose.Transfer{Peer: f.from, Incoming: true, Err: f.err, NoSpace: errors.Is(f.err, snapshot.ErrNoSpace), Age: now.Sub(f.when)})
 	}
 	return out
 }

@@ -52,7 +52,7 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 	if len(cmd) > n.cfg.MaxCommandBytes {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
 	}
-	if full := n.full(); full != nil {
+	if full := n.diskFull(); full != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDiskFull, full)
 	}
 	if n.live.view.Load().CutOff {

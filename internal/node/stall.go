@@ -5,10 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
-	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/node/member"
 )
 
 // stopwatch measures how long an operation has been running. Any goroutine may read it.
@@ -45,39 +42,3 @@ func (n *Node) loopStalled() time.Duration {
 	}
 	return 0
 }
-
-// stalled returns how long this node's disk and its state machine have been stalled, in
-// milliseconds; 0 means that they work.
-func (n *Node) stalled(v *member.View) (disk, apply int64) {
-	self, _ := v.Status.Member(v.Status.Self.ID)
-	return max(self.DiskStalled, n.loopStalled().Milliseconds()), self.ApplyStalled
-}
-
-// whyStalled returns the reasons about a stalled disk, a stalled state machine and a slow
-// snapshot.
-func (n *Node) whyStalled(v *member.View) []event.Reason {
-	if n.full() != nil {
-		return nil // see whyDisk
-	}
-	var out []event.Reason
-	add := func(key string, since int64) {
-		out = append(out, diagnose.About(v.Status.Self.ID, "", key, "time", millis(since)))
-	}
-	disk, apply := n.stalled(v)
-	switch {
-	case disk > 0 && v.InCluster() && len(v.Membership.Voters()) > 1:
-		add("disk_stalled:cluster", disk)
-	case disk > 0:
-		add("disk_stalled", disk)
-	}
-	if apply > 0 {
-		add("apply_stalled", apply)
-	}
-	if v.SnapshotMillis >= slowSnapshot.Milliseconds() {
-		add("snapshot_slow", v.SnapshotMillis)
-	}
-	return out
-}
-
-// slowSnapshot is the time after which an unfinished snapshot is reported.
-const slowSnapshot = time.Minute

@@ -1,142 +1,121 @@
 package node
 
 import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 )
 
 // Why returns what this node waits for, and what would end the wait. It sends no requests.
-func (n *Node) Why() []event.Reason {
-	v := n.live.view.Load()
-	var out []event.Reason
-	if !v.InCluster() {
-		out = append(out, v.Why...)
-		out = append(out, n.whySources(v)...)
-		out = append(out, n.whyStalled(v)...)
-		return append(out, n.whyDisk()...)
-	}
-	own := n.reach(v)
-	out = append(out, n.whyStalled(v)...)
-	if v.Status.Leader == 0 {
-		out = append(out, whyNoLeader(v, own)...)
-	}
-	out = append(out, n.whyStreams(v)...)
-	out = append(out, n.whyDisk()...)
-	if v.SnapshotErr != nil {
-		out = append(out, diagnose.Reason("snapshot_failed", "error", v.SnapshotErr))
-	}
-	out = append(out, v.Why...)
-	out = append(out, n.whySources(v)...)
-	out = append(out, n.whyPeers(v, own)...)
-	out = append(out, n.whyRefused(v)...)
-	return append(out, n.whyClocks(v)...)
-}
+func (n *Node) Why() []event.Reason { return diagnose.Why(n.state(n.live.view.Load())) }
 
-// reach returns the state of this node's connections to its peers, and of the election.
-func (n *Node) reach(v *member.View) cluster.Reach {
-	r := cluster.Reach{
-		Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,
-		Election: v.Election, Links: []cluster.Link{},
-	}
+// state adds to the view of the event loop what the other goroutines know.
+func (n *Node) state(v *member.View) *diagnose.State {
 	now := time.Now()
+	self, _ := v.Status.Member(v.Status.Self.ID)
+	s := &diagnose.State{
+		Status: v.Status, Membership: v.Membership.Clone(), Core: v.Why, OtherClusters: v.OtherClusters,
+		Reach: cluster.Reach{
+			Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,
+			Election: v.Election, Links: []cluster.Link{},
+		},
+		Refusals:     n.live.refusals.own(now),
+		DiskFull:     n.diskFull(),
+		DiskLow:      n.diskLow.Load(),
+		DiskStalled:  max(time.Duration(self.DiskStalled)*time.Millisecond, n.loopStalled()),
+		ApplyStalled: time.Duration(self.ApplyStalled) * time.Millisecond,
+		SnapshotTime: v.SnapshotTime,
+		SnapshotErr:  v.SnapshotErr,
+		Transfers:    n.streams.transfers(now, n.cfg.SnapshotRate),
+	}
+	for i, m := range s.Membership.Members {
+		s.Membership.Members[i].PeerAddr = v.Addr(m)
+	}
 	for _, p := range n.tr.Peers() {
 		l := cluster.Link{Peer: p.ID, Connected: p.Connected, Heard: -1, Err: p.Err, Refused: p.Refusal != nil}
-		from := p.Since
-		if from.IsZero() {
-			from = p.Began
-		}
-		l.For = now.Sub(from).Milliseconds()
+		l.For = now.Sub(cmp.Or(p.Since, p.Began)).Milliseconds()
 		if !p.Heard.IsZero() {
 			l.Heard = now.Sub(p.Heard).Milliseconds()
 		}
-		r.Links = append(r.Links, l)
+		s.Reach.Links = append(s.Reach.Links, l)
+		s.Peers = append(s.Peers, diagnose.Peer{Link: l, Addr: p.Addr, Refusal: p.Refusal, OwnRefusal: p.OwnRefusal, ClockAhead: n.clocks.ahead(p.ID)})
 	}
-	return r
+	for _, x := range n.sources {
+		x.mu.Lock()
+		s.Sources = append(s.Sources, diagnose.Source{Name: x.String(), Found: x.found, Err: x.err})
+		x.mu.Unlock()
+	}
+	return s
 }
 
-// reportDelay is how long a problem with a connection must last before it is reported, in
-// milliseconds. While two nodes connect, one direction always works first.
-const reportDelay = 3000
+// surveyTimeout is how long Survey waits for each member.
+const surveyTimeout = time.Second
 
-// whyPeers returns a reason for each peer without a working connection to this node.
-func (n *Node) whyPeers(v *member.View, own cluster.Reach) []event.Reason {
-	var out []event.Reason
-	peers := slices.SortedStableFunc(slices.Values(n.tr.Peers()), func(a, b transport.PeerStatus) int {
-		return strings.Compare(v.Name(a.ID), v.Name(b.ID))
-	})
-	for _, p := range peers {
-		l, ok := own.Link(p.ID)
-		if !ok {
-			continue // p became a peer after own was made
-		}
-		if r := whyLink(v, p, l); r.Code != "" {
-			out = append(out, r)
-		}
+// Survey asks all other members at the same time what they wait for and which members they can
+// reach. It sends the requests to the peer addresses, because client ports may be unreachable.
+// It takes about a second at most.
+func (n *Node) Survey(ctx context.Context) event.Survey {
+	v := n.live.view.Load()
+	out := event.Survey{Members: []event.Witness{}, Reasons: []event.Reason{}}
+	if !v.InCluster() || n.ctx.Err() != nil {
+		return out
 	}
+	others := slices.DeleteFunc(n.state(v).MembersByName(), func(m cluster.Member) bool { return m.ID == v.Status.Self.ID })
+	out.Members = make([]event.Witness, len(others))
+	var group sync.WaitGroup
+	for i, m := range others {
+		group.Go(func() { out.Members[i] = n.fetchReport(ctx, v.Addr(m), m) })
+	}
+	group.Wait()
+	out.Reasons = append(out.Reasons, diagnose.Survey(n.state(v), out.Members)...)
 	return out
 }
 
-// whyLink returns the reason why this node has no working connection with a peer, or a Reason
-// without a code if there is nothing to report.
-func whyLink(v *member.View, p transport.PeerStatus, l cluster.Link) event.Reason {
-	key := linkProblem(v, p, l)
-	if key == "" {
-		return event.Reason{}
-	}
-	name, since := v.Name(p.ID), l.For
-	if p.Connected {
-		since = min(since, l.Silence())
-	}
-	facts := []any{"name", name, "node", fmt.Sprintf("%s at %s", name, p.Addr), "ID", p.ID, "addr", p.Addr,
-		"own addr", v.Status.Self.PeerAddr, "time", millis(since), "error", p.Err}
-	if p.Refusal != nil {
-		facts = append(facts, "cause", p.Refusal.Reason, "fix the cause", diagnose.Fix(p.Refusal.Code))
-	}
-	return diagnose.About(p.ID, p.Addr, key, facts...)
-}
-
-// linkProblem returns the key, in package diagnose, of the reason why there is no working
-// connection with a peer, or "" if there is nothing to report.
-func linkProblem(v *member.View, p transport.PeerStatus, l cluster.Link) string {
-	replaced := func(m cluster.Member) bool { return m.Replaces == p.ID }
+// fetchReport asks one member for its report.
+func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) event.Witness {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	w := event.Witness{ID: m.ID, Name: m.Name}
+	resp, _, err := n.tr.Call(ctx, addr, m.ID, wire.Request{Reach: &wire.Reach{}})
 	switch {
-	case p.Connected && !l.Hears() && l.For >= reportDelay && l.Silence() >= reportDelay:
-		return "one_way_link:silent"
-	case p.Connected, p.Refusal == nil && p.Err == "":
-		return ""
-	case p.Refusal == nil && l.Hears() && l.For >= reportDelay:
-		return "one_way_link"
-	case p.Refusal == nil:
-		return "peer_unreachable"
-	case p.Refusal.Code.TLS():
-		return string(p.Refusal.Code)
-	case p.OwnRefusal && p.Refusal.Code == wire.RefusedRolledBack:
-		return "peer_rolled_back"
-	case p.Refusal.Code == wire.RefusedNotMe && slices.ContainsFunc(v.Membership.Members, replaced):
-		return "" // the member came back with a new disk, and the leader explains that
-	case p.Refusal.Code == wire.RefusedNotMe:
-		return "other_node_there"
-	case p.Refusal.Code.Passing() && l.For < reportDelay:
-		return "" // this should end soon without help
-	case p.Refusal.Code == wire.RefusedMoving && p.OwnRefusal:
-		return "peer_moving"
-	case p.Refusal.Code == wire.RefusedMoving:
-		return "peer_moving:self"
-	case p.Refusal.Code.Passing():
-		return "peer_joining"
-	case p.OwnRefusal:
-		return "peer_refused"
+	case errors.Is(err, context.DeadlineExceeded):
+		w.Err = fmt.Sprintf("no answer at %s within %s", addr, surveyTimeout)
+	case err != nil:
+		w.Err = err.Error()
+	case resp.Reach == nil && resp.Nack != nil:
+		w.Err = "it refuses the request: " + resp.Nack.Reason
+	case resp.Reach == nil:
+		w.Err = "it doesn't understand the request: it runs another version"
+	default:
+		w.Reach = &resp.Reach.Reach
+		if err := json.Unmarshal(resp.Reach.Why, &w.Reasons); err != nil {
+			w.Err = "its reasons can't be read: " + err.Error()
+		}
 	}
-	return "peer_refuses"
+	return w
 }
 
-func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+// answerReach answers the Survey of another member of the same cluster.
+func (n *Node) answerReach(peer wire.Hello) wire.Response {
+	v := n.live.view.Load()
+	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
+		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+	}
+	s := n.state(v)
+	why, err := json.Marshal(diagnose.Why(s))
+	if err != nil {
+		return wire.Response{Nack: &wire.Nack{Code: "failed", Reason: err.Error()}}
+	}
+	return wire.Response{Reach: &wire.ReachReply{Reach: s.Reach, Why: why}}
+}

@@ -14,15 +14,15 @@ import (
 // View is an immutable description of the node. A new one is published at each tick, and
 // when something changes that other goroutines act on.
 type View struct {
-	Stage          wire.Stage
-	Status         cluster.Status
-	Membership     cluster.Membership // without Outcomes
-	Why            []event.Reason     // what the node or its cluster waits for
-	OtherClusters  []string           // addresses of members of other clusters with the same name; Why explains them
-	SnapshotErr    error              // why no snapshot could be taken
-	SnapshotMillis int64              // how long a snapshot has been taken; 0 if none is
-	Election       cluster.Election   // set for members only
-	CutOff         bool               // see [replica.Replica.CutOff]
+	Stage         wire.Stage
+	Status        cluster.Status
+	Membership    cluster.Membership // without Outcomes
+	Why           []event.Reason     // what the node or its cluster waits for
+	OtherClusters []string           // addresses of members of other clusters with the same name; Why explains them
+	SnapshotErr   error              // why no snapshot could be taken
+	SnapshotTime  time.Duration      // how long the node has been taking a snapshot; 0 if it takes none
+	Election      cluster.Election   // set for members only
+	CutOff        bool               // see [replica.Replica.CutOff]
 
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
@@ -100,7 +100,7 @@ func (m *Member) publish() {
 	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
 	v.Status.LogBytes = m.disk.Log.Size()
 	if m.snapshots.taking {
-		v.SnapshotMillis = (time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat).Milliseconds()
+		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat
 	}
 	m.view = v
 	m.runtime.Changed(v)

@@ -1,4 +1,4 @@
-package node
+package diagnose
 
 import (
 	"cmp"
@@ -6,9 +6,26 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/node/member"
 )
+
+// Survey returns the reasons that follow only from the state of a member and the reports of
+// the others together: broken connections, members that don't hear the leader, and split votes.
+func Survey(s *State, reports []event.Witness) []event.Reason {
+	seen := map[cluster.NodeID]*cluster.Reach{s.Reach.Self: &s.Reach}
+	hasLeader := s.Reach.Leader != 0
+	for _, w := range reports {
+		if w.Reach != nil {
+			seen[w.ID] = w.Reach
+			hasLeader = hasLeader || w.Reach.Leader != 0
+		}
+	}
+	out := append(whyLinks(s, seen), whyLeaderNotHeard(s, seen)...)
+	if !hasLeader {
+		votes, term := votesOf(seen)
+		out = append(out, splitReason(votes, term, len(s.Membership.Voters()), s.name)...)
+	}
+	return out
+}
 
 // direction says whether the messages of one member arrive at another.
 type direction struct {
@@ -47,10 +64,10 @@ type pair struct {
 
 // whyLinks returns the reasons for connections between members that don't work. A member that
 // has sent no report and can't be reached gets one reason for all its connections.
-func whyLinks(v *member.View, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
+func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 	var pairs []pair
 	bad := map[cluster.NodeID]int{} // number of broken connections of each member without a report
-	ms := byName(v.Membership.Members)
+	ms := s.MembersByName()
 	for i, a := range ms {
 		for _, b := range ms[i+1:] {
 			p := pair{a, b, directionFrom(a.ID, b.ID, seen), directionFrom(b.ID, a.ID, seen)}
@@ -74,14 +91,14 @@ func whyLinks(v *member.View, seen map[cluster.NodeID]*cluster.Reach) []event.Re
 		}
 		switch {
 		case p.oneWay():
-			out = append(out, p.whyOneWay(v))
+			out = append(out, p.whyOneWay())
 		case bad[gone.ID] > 0 && seen[by.ID] != nil:
 			if !reported[gone.ID] {
 				reported[gone.ID] = true
-				out = append(out, whyUnreachable(v, gone, pairs))
+				out = append(out, whyUnreachable(gone, pairs))
 			}
 		case seen[p.a.ID] != nil && seen[p.b.ID] != nil:
-			out = append(out, p.whyDown(v))
+			out = append(out, whyBetween("link_down", p.a, p.b, min(p.toB.millis, p.toA.millis), cmp.Or(p.toB.err, p.toA.err)))
 		}
 	}
 	return out
@@ -121,27 +138,23 @@ func (p pair) isNew() bool {
 	return min(p.toB.millis, p.toA.millis) < reportDelay
 }
 
-func (p pair) whyOneWay(v *member.View) event.Reason {
+func (p pair) whyOneWay() event.Reason {
 	from, to, broken := p.a, p.b, p.toB
 	if p.toB.works {
 		from, to, broken = p.b, p.a, p.toA
 	}
-	return whyBetween(v, "one_way_link:members", from, to, broken.millis, broken.err)
-}
-
-func (p pair) whyDown(v *member.View) event.Reason {
-	return whyBetween(v, "link_down", p.a, p.b, min(p.toB.millis, p.toA.millis), cmp.Or(p.toB.err, p.toA.err))
+	return whyBetween("one_way_link:members", from, to, broken.millis, broken.err)
 }
 
 // whyBetween returns the reason under key about the connection between two members. since is
 // the age of the problem in milliseconds.
-func whyBetween(v *member.View, key string, from, to cluster.Member, since int64, err string) event.Reason {
-	return diagnose.About(from.ID, v.Addr(from), key, "from", from.Name, "from addr", v.Addr(from), "to", to.Name, "to addr", v.Addr(to),
+func whyBetween(key string, from, to cluster.Member, since int64, err string) event.Reason {
+	return About(from.ID, from.PeerAddr, key, "from", from.Name, "from addr", from.PeerAddr, "to", to.Name, "to addr", to.PeerAddr,
 		"time", millis(since), "error", cmp.Or(err, "the cause is not known"))
 }
 
 // whyUnreachable returns one reason that names all members that can't reach the member gone.
-func whyUnreachable(v *member.View, gone cluster.Member, pairs []pair) event.Reason {
+func whyUnreachable(gone cluster.Member, pairs []pair) event.Reason {
 	var by []string
 	var err string
 	since := int64(0)
@@ -155,10 +168,8 @@ func whyUnreachable(v *member.View, gone cluster.Member, pairs []pair) event.Rea
 		}
 		by = append(by, other.Name)
 		since = max(since, w.millis)
-		if err == "" {
-			err = w.err
-		}
+		err = cmp.Or(err, w.err)
 	}
-	return diagnose.About(gone.ID, v.Addr(gone), "peer_unreachable:all", "name", gone.Name, "node", fmt.Sprintf("%s at %s", gone.Name, v.Addr(gone)),
-		"others", diagnose.Names(by), "time", millis(since), "error", cmp.Or(err, "the cause is not known"))
+	return About(gone.ID, gone.PeerAddr, "peer_unreachable:all", "name", gone.Name, "node", fmt.Sprintf("%s at %s", gone.Name, gone.PeerAddr),
+		"others", Names(by), "time", millis(since), "error", cmp.Or(err, "the cause is not known"))
 }

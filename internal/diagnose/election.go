@@ -1,4 +1,4 @@
-package node
+package diagnose
 
 import (
 	"cmp"
@@ -9,8 +9,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/node/member"
 )
 
 // stuckElection is the time without a leader after which an election counts as stuck, in
@@ -18,51 +16,40 @@ import (
 const stuckElection = 10_000
 
 // whyNoLeader returns the reasons why there is no leader, as far as this node knows.
-func whyNoLeader(v *member.View, own cluster.Reach) []event.Reason {
-	self, known := v.Membership.Member(v.Status.Self.ID)
-	if !known || v.Status.Applied == 0 {
-		return []event.Reason{diagnose.Reason("waiting_for_leader", "addr", v.Status.Self.PeerAddr)}
+func whyNoLeader(s *State) []event.Reason {
+	self, known := s.Membership.Member(s.Status.Self.ID)
+	if !known || s.Status.Applied == 0 {
+		return []event.Reason{Reason("waiting_for_leader", "addr", s.Status.Self.PeerAddr)}
 	}
-	voters, up, missing := countVoters(v, own)
-	need, e, key := voters/2+1, own.Election, "no_leader"
+	voters, up, refused, missing := countVoters(s)
+	need, e, key := voters/2+1, s.Reach.Election, "no_leader"
 	switch {
-	case up < need && refusedVoters(v, own) == len(missing):
+	case up < need && refused == len(missing):
 		key = "no_quorum_reachable:refused"
 	case up < need:
 		key = "no_quorum_reachable"
 	case e.Leaderless > stuckElection:
 		key = "no_leader:stuck"
 	}
-	r := diagnose.Reason(key, "leaderless", millis(e.Leaderless), "term", e.Term, "reached", up, "voters", voters, "quorum", need,
+	r := Reason(key, "leaderless", millis(e.Leaderless), "term", e.Term, "reached", up, "voters", voters, "quorum", need,
 		"missing", strings.Join(missing, ", "), "more", need-up)
-	r.Text += votesText(e, self.ID, v.Name)
+	r.Text += votesText(e, self.ID, s.name)
 	if up < need {
 		return []event.Reason{r}
 	}
-	return append([]event.Reason{r}, splitReason(votesSeen(e, self.ID), e.Term, voters, v.Name)...)
+	return append([]event.Reason{r}, splitReason(votesSeen(e, self.ID), e.Term, voters, s.name)...)
 }
 
-// refusedVoters returns the number of voters that have no connection with this node because
-// one of the two refuses the other.
-func refusedVoters(v *member.View, own cluster.Reach) (n int) {
-	for _, m := range v.Membership.Members {
-		if l, ok := own.Link(m.ID); ok && m.Role == cluster.Voter && !l.Connected && l.Refused {
-			n++
-		}
-	}
-	return n
-}
-
-// countVoters returns the number of voters, the number of those that this node can reach,
-// including itself, and a description of each of the others.
-func countVoters(v *member.View, own cluster.Reach) (voters, up int, missing []string) {
-	for _, m := range byName(v.Membership.Members) {
+// countVoters counts all voters, those that this node can reach (including itself), and those
+// whose connections are refused. missing describes each voter that this node can't reach.
+func countVoters(s *State) (voters, up, refused int, missing []string) {
+	for _, m := range s.MembersByName() {
 		if m.Role != cluster.Voter {
 			continue
 		}
 		voters++
-		l, ok := own.Link(m.ID)
-		if m.ID == own.Self || ok && l.Connected {
+		l, ok := s.Reach.Link(m.ID)
+		if m.ID == s.Status.Self.ID || ok && l.Connected {
 			up++
 			continue
 		}
@@ -70,12 +57,13 @@ func countVoters(v *member.View, own cluster.Reach) (voters, up int, missing []s
 		switch {
 		case l.Refused:
 			why = "refused, see below"
+			refused++
 		case l.Err != "":
 			why = l.Err
 		}
-		missing = append(missing, fmt.Sprintf("%s at %s (for %s: %s)", m.Name, v.Addr(m), event.Span(l.For), why))
+		missing = append(missing, fmt.Sprintf("%s at %s (for %s: %s)", m.Name, m.PeerAddr, event.Span(l.For), why))
 	}
-	return voters, up, missing
+	return voters, up, refused, missing
 }
 
 // votesText returns the known votes as the end of a sentence, or "" if there are none.
@@ -126,9 +114,9 @@ func ballotText(b cluster.Ballot, self cluster.NodeID, name func(cluster.NodeID)
 func refusalText(b cluster.Ballot) string {
 	switch b.Why {
 	case cluster.RefusedVoted:
-		return "; it had voted for another"
+		return "; it had voted for another candidate"
 	case cluster.RefusedLogBehind:
-		return "; the log of the one that asks is behind"
+		return "; the candidate's log is behind"
 	case cluster.RefusedHearsLeader:
 		return "; it had a leader"
 	case cluster.RefusedOldTerm:
@@ -175,5 +163,45 @@ func splitReason(votes map[cluster.NodeID]cluster.NodeID, term uint64, voters in
 	if len(parts) < 2 {
 		return nil
 	}
-	return []event.Reason{diagnose.Reason("vote_split", "term", term, "quorum", voters/2+1, "counts", strings.Join(parts, ", "))}
+	return []event.Reason{Reason("vote_split", "term", term, "quorum", voters/2+1, "counts", strings.Join(parts, ", "))}
+}
+
+// whyLeaderNotHeard returns a reason for each member that has known no leader for some time,
+// although another member knows one.
+func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
+	var leader cluster.NodeID
+	term := uint64(0)
+	for _, r := range seen {
+		if r.Leader != 0 && r.Election.Term >= term {
+			leader, term = r.Leader, r.Election.Term
+		}
+	}
+	if leader == 0 {
+		return nil
+	}
+	var out []event.Reason
+	for _, m := range s.MembersByName() {
+		r := seen[m.ID]
+		if r == nil || r.Leader != 0 || r.Election.Leaderless < reportDelay {
+			continue
+		}
+		out = append(out, About(m.ID, m.PeerAddr, "leader_not_heard",
+			"leader", s.name(leader), "name", m.Name, "term", term, "time", millis(r.Election.Leaderless)))
+	}
+	return out
+}
+
+// votesOf returns the candidate that each member says it voted for in the latest term, and
+// that term.
+func votesOf(seen map[cluster.NodeID]*cluster.Reach) (votes map[cluster.NodeID]cluster.NodeID, term uint64) {
+	for _, r := range seen {
+		term = max(term, r.Election.Term)
+	}
+	votes = map[cluster.NodeID]cluster.NodeID{}
+	for id, r := range seen {
+		if r.Election.Term == term && r.Election.Vote != 0 {
+			votes[id] = r.Election.Vote
+		}
+	}
+	return votes, term
 }

@@ -1,4 +1,4 @@
-package node
+package diagnose
 
 import (
 	"fmt"
@@ -7,16 +7,15 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/node/member"
 )
 
 // seenBy builds what members say of their links. "a-b" means that a's connection
 // to b stands and b hears a; what isn't listed is broken for a minute.
-func seenBy(heard string, links ...string) (*member.View, map[cluster.NodeID]*cluster.Reach) {
-	v := &member.View{}
+func seenBy(heard string, links ...string) (*State, map[cluster.NodeID]*cluster.Reach) {
+	s := &State{}
 	ids := map[string]cluster.NodeID{"a": 1, "b": 2, "c": 3}
 	for _, name := range []string{"a", "b", "c"} {
-		v.Membership.Members = append(v.Membership.Members, cluster.Member{ID: ids[name], Name: name, Role: cluster.Voter, PeerAddr: name + ":1"})
+		s.Membership.Members = append(s.Membership.Members, cluster.Member{ID: ids[name], Name: name, Role: cluster.Voter, PeerAddr: name + ":1"})
 	}
 	seen := map[cluster.NodeID]*cluster.Reach{}
 	for from, id := range ids {
@@ -39,7 +38,7 @@ func seenBy(heard string, links ...string) (*member.View, map[cluster.NodeID]*cl
 		}
 		seen[id] = r
 	}
-	return v, seen
+	return s, seen
 }
 
 // TestLinksTold: what is told of links, by who was heard and what works.
@@ -62,9 +61,9 @@ func TestLinksTold(t *testing.T) {
 		{"a", but("b-c", "c-b", "a-c", "c-a"), []string{"peer_unreachable: c at c:1 can't be reached by a for 1m: no route"}},
 		{"a", but("a-b"), []string{"one_way_link: b has heard nothing from a for 1m, but a hears b: no route"}},
 	} {
-		v, seen := seenBy(x.heard, x.links...)
+		s, seen := seenBy(x.heard, x.links...)
 		var got []string
-		for _, r := range whyLinks(v, seen) {
+		for _, r := range whyLinks(s, seen) {
 			got = append(got, r.Code+": "+r.Text)
 			if r.WayOut == "" {
 				t.Errorf("%s has no way out", r.Code)
@@ -78,26 +77,26 @@ func TestLinksTold(t *testing.T) {
 
 // TestYoungLinksNotTold: one direction of a link always comes up first.
 func TestYoungLinksNotTold(t *testing.T) {
-	v, seen := seenBy("abc", "a-b", "b-a", "a-c", "c-a", "c-b")
+	s, seen := seenBy("abc", "a-b", "b-a", "a-c", "c-a", "c-b")
 	for _, r := range seen {
 		for i := range r.Links {
 			r.Links[i].For = min(r.Links[i].For, reportDelay-1)
 		}
 	}
-	if got := whyLinks(v, seen); len(got) > 0 {
+	if got := whyLinks(s, seen); len(got) > 0 {
 		t.Errorf("told: %v", got)
 	}
 }
 
 // TestRefusedLinksNotTold: that one refuses the other is told by both of them.
 func TestRefusedLinksNotTold(t *testing.T) {
-	v, seen := seenBy("abc", "a-b", "b-a", "a-c", "c-a")
+	s, seen := seenBy("abc", "a-b", "b-a", "a-c", "c-a")
 	for i := range seen[2].Links {
 		if seen[2].Links[i].Peer == 3 {
 			seen[2].Links[i].Refused = true
 		}
 	}
-	if got := whyLinks(v, seen); len(got) > 0 {
+	if got := whyLinks(s, seen); len(got) > 0 {
 		t.Errorf("told: %v", got)
 	}
 }

@@ -1,0 +1,108 @@
+package diagnose
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// slowSnapshot is the time after which an unfinished snapshot is reported.
+const slowSnapshot = time.Minute
+
+// whyStalled returns the reasons about a stalled disk, a stalled state machine and a slow
+// snapshot.
+func whyStalled(s *State) (out []event.Reason) {
+	if s.DiskFull != nil {
+		return nil // see whyDisk
+	}
+	add := func(key string, since time.Duration) {
+		out = append(out, About(s.Status.Self.ID, "", key, "time", since))
+	}
+	switch {
+	case s.DiskStalled > 0 && len(s.Membership.Voters()) > 1:
+		add("disk_stalled:cluster", s.DiskStalled)
+	case s.DiskStalled > 0:
+		add("disk_stalled", s.DiskStalled)
+	}
+	if s.ApplyStalled > 0 {
+		add("apply_stalled", s.ApplyStalled)
+	}
+	if s.SnapshotTime >= slowSnapshot {
+		add("snapshot_slow", s.SnapshotTime)
+	}
+	return out
+}
+
+// whyDisk returns the reasons about a disk that is full or almost full, and about a snapshot
+// that could not be taken.
+func whyDisk(s *State) (out []event.Reason) {
+	switch low := s.DiskLow; {
+	case s.DiskFull != nil:
+		out = append(out, Reason("disk_full", "error", s.DiskFull))
+	case low != nil:
+		out = append(out, Reason("disk_low", "free", event.Bytes(low.Free), "total", event.Bytes(low.Total), "directory", low.Dir))
+	}
+	if s.SnapshotErr != nil {
+		out = append(out, Reason("snapshot_failed", "error", s.SnapshotErr))
+	}
+	return out
+}
+
+// Transfer is a snapshot that this node sends or receives, or has failed to.
+type Transfer struct {
+	Peer        cluster.NodeID
+	Incoming    bool
+	Index       uint64
+	Done, Total int64   // bytes
+	Speed       float64 // bytes per second; 0 if unknown
+	Limit       int64   // bytes per second; 0 if there is none
+
+	Err     error         // why the transfer failed; nil while it is in progress
+	NoSpace bool          // Err means that this node's disk is full
+	Age     time.Duration // of Err
+}
+
+// failureExpiry is how long a failed transfer is reported. The leader soon tries again.
+const failureExpiry = time.Minute
+
+// whyTransfers returns a reason for each transfer that is in progress or has failed lately.
+func whyTransfers(s *State) (out []event.Reason) {
+	for _, t := range s.Transfers {
+		key := "snapshot_sending"
+		switch {
+		case t.Age >= failureExpiry:
+			continue
+		case t.NoSpace:
+			key = "disk_full:snapshot"
+		case t.Err != nil && t.Incoming:
+			key = "snapshot_not_received"
+		case t.Err != nil:
+			key = "snapshot_not_sent"
+		case t.Incoming:
+			key = "snapshot_receiving"
+		case t.Limit > 0:
+			key = "snapshot_sending:limited"
+		}
+		out = append(out, About(t.Peer, "", key, "name", s.name(t.Peer), "index", t.Index, "progress", t.progress(), "time", t.Age, "error", t.Err))
+	}
+	return out
+}
+
+// progress describes the transferred bytes, the speed and the remaining time.
+func (t Transfer) progress() string {
+	text := fmt.Sprintf("%s of %s", event.Bytes(t.Done), event.Bytes(t.Total))
+	switch {
+	case t.Limit > 0 && t.Speed > 0:
+		text += fmt.Sprintf(", %s a second of the %s that are allowed", event.Bytes(int64(t.Speed)), event.Bytes(t.Limit))
+	case t.Limit > 0:
+		text += fmt.Sprintf(", at most %s a second", event.Bytes(t.Limit))
+	case t.Speed > 0:
+		text += fmt.Sprintf(", %s a second", event.Bytes(int64(t.Speed)))
+	}
+	if t.Speed > 0 && t.Done < t.Total {
+		text += fmt.Sprintf(", about %s left", event.Span(int64(float64(t.Total-t.Done)/t.Speed*1000)))
+	}
+	return text
+}
