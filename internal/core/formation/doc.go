@@ -1,5 +1,6 @@
 // Package formation founds a cluster, or joins one, for a node that belongs to
-// none. docs/formation.md describes the protocol, its guarantees and its limits.
+// none. docs/formation.md describes its guarantees and limits, and
+// docs/formation-protocol.md the protocol.
 //
 // The package is deterministic. Ticks, requests and responses go into a
 // [Formation], and [Effects] come out: state to save, and messages to send. Its
