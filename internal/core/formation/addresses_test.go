@@ -82,7 +82,7 @@ func TestNumberOfAddressesIsLimited(t *testing.T) {
 	}
 }
 
-// TestDiscoveryLeadsToACluster is scenario 47: nodes without seeds get changing
+// TestDiscoveryLeadsToACluster: nodes without seeds get changing
 // results from discovery, which contain themselves, some of the others, or
 // addresses where no node is.
 func TestDiscoveryLeadsToACluster(t *testing.T) {

@@ -56,7 +56,7 @@ func (w *world) runPartitioned(ticks int, side func(host string) int) {
 	}
 }
 
-// TestOpenRosterSplit2of4 is scenario 19: of four nodes that expect three, two
+// TestOpenRosterSplit2of4: of four nodes that expect three, two
 // never found a cluster without the others, whichever nodes they see and when,
 // and three do. Two groups of three have nodes in common, so they never both
 // found one.
@@ -79,7 +79,7 @@ func TestOpenRosterSplit2of4(t *testing.T) {
 	}
 }
 
-// TestMoreNodesThanExpected is scenario 24: twice as many nodes as expected
+// TestMoreNodesThanExpected: twice as many nodes as expected
 // found nothing and say why, unless enough of them met before the others
 // started. Fewer nodes found one cluster.
 func TestMoreNodesThanExpected(t *testing.T) {
@@ -114,7 +114,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 	}
 }
 
-// TestDiscoveryReturnsSelfOrPart is scenario 47: each of three nodes gets any
+// TestDiscoveryReturnsSelfOrPart: each of three nodes gets any
 // subset of their addresses as seeds, possibly with its own. All of them found
 // a cluster if they are connected through these seeds, and none does otherwise.
 func TestDiscoveryReturnsSelfOrPart(t *testing.T) {

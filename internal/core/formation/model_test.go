@@ -331,8 +331,7 @@ func run(c *chaos, seed uint64, verbose bool) string {
 
 // TestModel checks with random faults that a seed list leads to at most one
 // cluster, and that all nodes join it when the faults stop, unless a majority
-// of the founders that accepted a genesis is gone. It covers scenarios 2, 11,
-// 20, 21, 22, 23 and 25.
+// of the founders that accepted a genesis is gone.
 func TestModel(t *testing.T) {
 	runs := race.Share(1200)
 	if testing.Short() {
@@ -361,7 +360,7 @@ func findsBug(runs uint64, wipes int, plant func(*chaos)) bool {
 	return false
 }
 
-// TestPromiseLostInCrash is scenario 20. It checks that the model notices a
+// TestPromiseLostInCrash checks that the model notices a
 // promise, an acceptance or a founding that is sent before it is saved, and a
 // wiped disk that keeps its incarnation.
 func TestPromiseLostInCrash(t *testing.T) {
@@ -391,7 +390,7 @@ func TestNoFaultsNoDelay(t *testing.T) {
 	}
 }
 
-// TestAnyStartOrder is scenario 11: nodes may start in any order with any delay
+// TestAnyStartOrder: nodes may start in any order with any delay
 // between them.
 func TestAnyStartOrder(t *testing.T) {
 	for seed := range uint64(40) {

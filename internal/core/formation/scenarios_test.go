@@ -36,7 +36,7 @@ func (w *world) checkOneCluster(t *testing.T, story string) {
 	}
 }
 
-// TestJoinerBootstrapsItself is scenario 2: a node that may only join waits for
+// TestJoinerBootstrapsItself: a node that may only join waits for
 // ever, whoever responds, and takes no part in founding.
 func TestJoinerBootstrapsItself(t *testing.T) {
 	w := threeFounders()
@@ -61,7 +61,7 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 	}
 }
 
-// TestFormationCrashAtEveryStep is scenario 22: it crashes each node at each of
+// TestFormationCrashAtEveryStep crashes each node at each of
 // its steps, before and after the save.
 func TestFormationCrashAtEveryStep(t *testing.T) {
 	crashes := 0
@@ -108,7 +108,7 @@ func crashAt(w *world, victim string, fate, at int) bool {
 	return crashed
 }
 
-// TestTwoCoordinatorsRace is scenario 21: all founders start attempts at the
+// TestTwoCoordinatorsRace: all founders start attempts at the
 // same time, repeatedly.
 func TestTwoCoordinatorsRace(t *testing.T) {
 	w := threeFounders()
@@ -129,7 +129,7 @@ func TestTwoCoordinatorsRace(t *testing.T) {
 	w.checkOneCluster(t, "after the race")
 }
 
-// TestMinorityPartitionDuringFormation is scenario 25: it disconnects one
+// TestMinorityPartitionDuringFormation disconnects one
 // founder at every possible moment. Nothing is founded without it, unless it
 // has learned of the genesis already. After the partition all are in one
 // cluster.
@@ -149,7 +149,7 @@ func TestMinorityPartitionDuringFormation(t *testing.T) {
 	}
 }
 
-// TestWrongClusterContact is scenario 28: a node neither joins a cluster with
+// TestWrongClusterContact: a node neither joins a cluster with
 // another name at a seed address nor founds one with its members.
 func TestWrongClusterContact(t *testing.T) {
 	w := newWorld()

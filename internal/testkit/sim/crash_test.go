@@ -113,10 +113,9 @@ func (s *scene) policy(edits map[string]string) {
 // other is a founder that doesn't lead.
 func (s *scene) other(l *node) *node { return s.nodes[(slices.Index(s.nodes, l)+1)%3] }
 
-// SCENARIOS 40: a member is added, two are promoted in a joint configuration,
-// two demoted, one is removed; in the midst of it the power goes, on the leader's
-// disk, on another's, on a newcomer's. The configuration and what was
-// acknowledged are there afterwards: see World.heal.
+// TestPowerLossDuringConfChange: a member is added, two are promoted, two demoted and one
+// removed. Meanwhile the leader, a follower or a new member loses power. The configuration and
+// all acknowledged writes survive; see World.heal.
 func TestPowerLossDuringConfChange(t *testing.T) {
 	changes := map[string]func(*scene, *node){
 		"add":     func(s *scene, _ *node) { s.join() },
@@ -146,9 +145,9 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 	}
 }
 
-// SCENARIOS 8: two learners are promoted, and all lose their power at any
-// operation of one of them. Each starts again alone, cut off from all others, and
-// is no less than it was: who voted votes.
+// TestRestartForgetsItIsVoter: two learners are promoted, and all nodes lose power at each
+// disk operation of one of them. Each node restarts cut off from the others, and a voter still
+// knows that it is one.
 func TestRestartForgetsItIsVoter(t *testing.T) {
 	votes := 0 // newcomers that voted when the power went
 	for _, victim := range []int{0, 4} {
@@ -182,8 +181,8 @@ func TestRestartForgetsItIsVoter(t *testing.T) {
 	}
 }
 
-// SCENARIOS 12: one is removed, and all lose their power at any operation then.
-// The change happens once: one tombstone, four members.
+// TestConfChangeAppliedTwiceAfterRestart: all nodes lose power at each disk operation of a
+// removal. The removal takes effect once: one tombstone, four members.
 func TestConfChangeAppliedTwiceAfterRestart(t *testing.T) {
 	atEachOperation(t, 6, func(s *scene, b *blow) {
 		l := s.busy()
@@ -201,9 +200,8 @@ func TestConfChangeAppliedTwiceAfterRestart(t *testing.T) {
 	})
 }
 
-// SCENARIOS 17: a follower is behind, and gets an image. At each operation of its
-// disk the power goes; it starts again, from the log and image that it has, and
-// catches up.
+// TestCommitBehindSnapshotAtRestart: a follower loses power at each disk operation while it
+// receives a snapshot. It restarts and catches up.
 func TestCommitBehindSnapshotAtRestart(t *testing.T) {
 	images := 0
 	atEachOperation(t, 10, func(s *scene, b *blow) {
@@ -226,8 +224,8 @@ func TestCommitBehindSnapshotAtRestart(t *testing.T) {
 	}
 }
 
-// SCENARIOS 22: the power goes at each operation of each founder's disk, before
-// there is a cluster.
+// TestFormationCrashAtEveryStep: each founder loses power at each of its disk operations
+// before there is a cluster.
 func TestFormationCrashAtEveryStep(t *testing.T) {
 	for who := range 3 {
 		t.Run("", func(t *testing.T) {

@@ -14,10 +14,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/race"
 )
 
-// SCENARIOS 43: a majority is lost, the cluster is re-formed around the better of
-// two survivors, all others come back with their old disks, alone or together.
-// They are refused before raft hears of them, end, and stay out; what they hold
-// is not merged; wiped, they join.
+// TestForceNewClusterThenOldNodesReturn: the cluster is re-formed around the better of two
+// survivors, and the other members return with their old disks. They are refused before raft
+// gets their messages, and stop for good. With empty disks they can join.
 func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	seeds := 24
 	if testing.Short() || race.Enabled {

@@ -10,7 +10,7 @@ import (
 // More scenarios that earlier systems got wrong; each has its name in
 // docs/robustness.md.
 
-// SCENARIOS 2: a node that is told to join never founds, however long nobody
+// TestJoinerBootstrapsItself: a node that is told to join never founds, however long nobody
 // answers, and whoever else waits with it.
 func TestJoinerBootstrapsItself(t *testing.T) {
 	s := newScene(t, 30, 3)
@@ -27,8 +27,8 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 6: the first messages to a new member are lost. It catches up with no
-// further proposal.
+// TestFirstAppendLostConnectionNotUp: the first messages to a new member are lost. It catches
+// up with no further proposal.
 func TestFirstAppendLostConnectionNotUp(t *testing.T) {
 	s := newScene(t, 31, 3).formed()
 	s.write(s.nodes[0])
@@ -50,7 +50,8 @@ func TestFirstAppendLostConnectionNotUp(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 10: the log that a member lacks is gone. An image catches it up.
+// TestLogCompactedNeedsSnapshot: a member whose missing entries were compacted catches up from
+// a snapshot.
 func TestLogCompactedNeedsSnapshot(t *testing.T) {
 	s := newScene(t, 32, 3)
 	s.plan.imageBytes = 1500
@@ -80,8 +81,8 @@ func (s *scene) overtake(n *node) {
 	s.stop("the logs still hold entry %d", at+1)
 }
 
-// SCENARIOS 16: the stream of an image is cut, or what became of it isn't told.
-// The image comes in all the same.
+// TestSnapshotStreamCutOrReportLost: a snapshot arrives even if its transfer is interrupted or
+// the result is not reported.
 func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run("", func(t *testing.T) {
@@ -103,8 +104,8 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	}
 }
 
-// SCENARIOS 21: all coordinate the founding at once, with answers that are lost,
-// late and come twice. One cluster comes of it.
+// TestTwoCoordinatorsRace: all founders coordinate at once, and responses are lost, delayed
+// and repeated. They found one cluster.
 func TestTwoCoordinatorsRace(t *testing.T) {
 	for seed := range uint64(12) {
 		t.Run("", func(t *testing.T) {
@@ -117,8 +118,8 @@ func TestTwoCoordinatorsRace(t *testing.T) {
 	}
 }
 
-// SCENARIOS 23: a founder that comes late, or with an empty disk, meets a cluster
-// and joins it.
+// TestLateNodeMeetsFormedCluster: a founder that comes late, or with an empty disk, meets a
+// cluster and joins it.
 func TestLateNodeMeetsFormedCluster(t *testing.T) {
 	s := newScene(t, 33, 3).formed()
 	late := s.add(formation.Static, s.hosts()[:3])
@@ -131,8 +132,8 @@ func TestLateNodeMeetsFormedCluster(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 27: an older image of a disk, and a copy of it elsewhere, are told
-// that they aren't trusted, and end; the member itself goes on.
+// TestRestoredBackupOrClonedDisk: nodes on an old state or a copy of a disk are refused and
+// stop. The original member continues.
 func TestRestoredBackupOrClonedDisk(t *testing.T) {
 	s := newScene(t, 34, 3).formed()
 	n := s.nodes[1]
@@ -163,8 +164,8 @@ func TestRestoredBackupOrClonedDisk(t *testing.T) {
 	}
 }
 
-// SCENARIOS 29: a removed member that was away hears of it when it comes back,
-// and disturbs nobody: the leader stays.
+// TestRemovedNodeComesBack: a removed member that was away hears of it when it comes back, and
+// disturbs nobody: the leader stays.
 func TestRemovedNodeComesBack(t *testing.T) {
 	s := newScene(t, 35, 5).formed()
 	n := s.other(s.leader().node)
@@ -181,9 +182,8 @@ func TestRemovedNodeComesBack(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 37: voters die and come back, again and again, around the time after
-// which they are replaced. There are always three voters, and nobody who is back
-// costs an election.
+// TestReplaceDeadFlapping: voters repeatedly fail and return at about the time when they are
+// replaced. There are always three voters, and no return causes an election.
 func TestReplaceDeadFlapping(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run("", func(t *testing.T) {

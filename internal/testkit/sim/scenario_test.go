@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/race"
 )
 
-// SCENARIOS 11: three nodes form in any order of their starts, up to a minute
-// apart, and soon after the last.
+// TestThreeNodeFormationTimesOut: three nodes form in any order of their starts, up to a
+// minute apart, and soon after the last.
 func TestThreeNodeFormationTimesOut(t *testing.T) {
 	for i, delays := range [][]instant{{0, 0, 0}, {0, 30, 60}, {60, 0, 30}, {30, 60, 0}, {59, 60, 0}, {1, 0, 60}} {
 		t.Run("", func(t *testing.T) {
@@ -32,7 +32,8 @@ func TestThreeNodeFormationTimesOut(t *testing.T) {
 	}
 }
 
-// SCENARIOS 25: while a founder is cut off nothing forms; then one cluster does.
+// TestMinorityPartitionDuringFormation: while a founder is cut off nothing forms; then one
+// cluster does.
 func TestMinorityPartitionDuringFormation(t *testing.T) {
 	s := newScene(t, 1, 3)
 	s.isolate(s.nodes[2])
@@ -46,9 +47,9 @@ func TestMinorityPartitionDuringFormation(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 26: a voter that lost its disk comes back at its address under its
-// name as another node. It is let in beside the old one, and votes in its place
-// once it has caught up, without anybody's doing.
+// TestWipedVoterSameAddress: a voter that lost its disk returns with the same name and
+// address. It joins as a new member, and automatically replaces the old one when it has caught
+// up.
 func TestWipedVoterSameAddress(t *testing.T) {
 	s := newScene(t, 2, 3).formed()
 	s.write(s.nodes[0])
@@ -68,8 +69,8 @@ func TestWipedVoterSameAddress(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 29, 30: a removed member that comes back is told, stays out, and
-// its identity never comes back, whatever its machine does.
+// TestReusedID: a removed member that returns is refused, and its identity is never used
+// again.
 func TestReusedID(t *testing.T) {
 	s := newScene(t, 3, 3).formed()
 	n := s.nodes[2]
@@ -93,7 +94,7 @@ func TestReusedID(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 31: a learner whose catch-up rounds last longer than an election
+// TestPromoteLaggingLearner: a learner whose catch-up rounds last longer than an election
 // timeout stays a learner, also while its peers are active.
 func TestPromoteLaggingLearner(t *testing.T) {
 	s := newScene(t, 4, 3).formed()
@@ -122,8 +123,8 @@ func TestPromoteLaggingLearner(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 34: a joint configuration needs both majorities. Cut in two so that
-// neither half has both, nothing is decided; healed, it is left.
+// TestJointBothQuorumsPartitioned: a joint configuration decides nothing while neither side of
+// a partition has both majorities. It is left when the partition ends.
 func TestJointBothQuorumsPartitioned(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run("", func(t *testing.T) {
@@ -161,8 +162,8 @@ func TestJointBothQuorumsPartitioned(t *testing.T) {
 	}
 }
 
-// SCENARIOS 35: a hundred nodes ask to be let in at once; all are, one after the
-// other, and none holds up the cluster.
+// TestHundredJoinsAtOnce: a hundred nodes ask to join at once. All are added in turn, and the
+// cluster keeps working.
 func TestHundredJoinsAtOnce(t *testing.T) {
 	s := newScene(t, 5, 3).formed()
 	joins := 100
@@ -177,8 +178,8 @@ func TestHundredJoinsAtOnce(t *testing.T) {
 	s.until("all know it", func() bool { return s.settled() == "" })
 }
 
-// SCENARIOS 41: the disk of a joiner is full when its image comes. Nothing is
-// lost or believed; with room again it is let in.
+// TestDiskFullDuringSnapshotInstall: a new member's disk is full when its snapshot arrives.
+// The member catches up when there is space again.
 func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 	s := newScene(t, 6, 3).formed()
 	s.write(s.nodes[0])
@@ -198,7 +199,7 @@ func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 	}
 }
 
-// SCENARIOS 42: a voter whose vote can't be synced stops, and never answers.
+// TestFsyncErrorOnVote: a voter whose vote can't be synced stops, and never answers.
 func TestFsyncErrorOnVote(t *testing.T) {
 	s := newScene(t, 7, 3).formed()
 	l := s.leader()
@@ -227,8 +228,8 @@ func TestFsyncErrorOnVote(t *testing.T) {
 	s.end()
 }
 
-// SCENARIOS 44: a leader is paused, another is elected and takes a write. When
-// the first wakes up it is asked for a read, and must not answer from before.
+// TestStaleReadFromPausedLeader: a leader is paused, and its successor commits a write. The
+// old leader must not serve a stale read when it resumes.
 func TestStaleReadFromPausedLeader(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run("", func(t *testing.T) {
