@@ -23,13 +23,15 @@ func TestMain(m *testing.M) { os.Exit(testproc.RunTests(m)) }
 func comesOutRight(t *testing.T, name string) {
 	t.Parallel()
 	var out bytes.Buffer
-	s := play(t.Context(), musterSystem{}, testproc.Muster(t), name, quick, &out, true)
+	s := play(t.Context(), musterSystem, testproc.Muster(t), name, quick, &out, true)
 	if s.Verdict != Right {
 		t.Errorf("%s\n%s", s.Verdict, out.String())
 	}
 }
 
 func TestE1TwoOfThreeWiped(t *testing.T) { comesOutRight(t, "E1") }
+
+func TestE2SixWhereThreeWereExpected(t *testing.T) { comesOutRight(t, "E2") }
 
 func TestE3WipedBesideOneThatIsBehind(t *testing.T) { comesOutRight(t, "E3") }
 
@@ -89,7 +91,7 @@ func TestWhatDoesNotStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out, errOut bytes.Buffer
-	s := play(t.Context(), musterSystem{}, script, "E1", quick, &out, false)
+	s := play(t.Context(), musterSystem, script, "E1", quick, &out, false)
 	if s.Verdict != Unplayed || !strings.Contains(strings.Join(s.Because, " "), "no such flag") {
 		t.Errorf("%s: %q", s.Verdict, s.Because)
 	}

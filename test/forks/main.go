@@ -33,7 +33,7 @@ const usage = `usage: go run ./test/forks [flags] muster|etcd
 
 // options holds the flags and arguments.
 type options struct {
-	system string
+	system system
 	binary string
 	only   string
 	json   bool
@@ -79,23 +79,23 @@ func parse(args []string, errOut io.Writer) (options, error) {
 	var o options
 	set := flag.NewFlagSet("forks", flag.ContinueOnError)
 	set.SetOutput(errOut)
-	set.StringVar(&o.binary, "binary", "", "`path` of a built muster or etcd, to play with that one")
-	set.StringVar(&o.only, "only", "", "play only these scenarios, such as E1,E3")
-	set.BoolVar(&o.json, "json", false, "print the report as JSON, when all is over")
-	set.BoolVar(&o.logs, "logs", false, "print the end of every process's log when a scenario did not come out right")
+	set.StringVar(&o.binary, "binary", "", "`path` of a built muster or etcd to use instead of building one")
+	set.StringVar(&o.only, "only", "", "run only these scenarios, such as E1,E3")
+	set.BoolVar(&o.json, "json", false, "print the report as JSON at the end")
+	set.BoolVar(&o.logs, "logs", false, "print the end of every process's log when a scenario fails")
 	set.Usage = func() { fmt.Fprint(errOut, usage); set.PrintDefaults() }
 	if err := set.Parse(args); err != nil {
 		return o, err
 	}
 	if rest := set.Args(); len(rest) > 0 {
-		o.system = rest[0]
+		o.system = system(rest[0])
 		if err := set.Parse(rest[1:]); err != nil {
 			return o, err
 		}
 	}
-	if _, err := systemOf(o.system); err != nil || set.NArg() > 0 {
+	if o.system != musterSystem && o.system != etcdSystem || set.NArg() > 0 {
 		set.Usage()
-		return o, errors.Join(err, extra(set.Args()))
+		return o, errors.New("want one argument: muster or etcd")
 	}
 	for name := range strings.SplitSeq(o.only, ",") {
 		if name != "" && titles[name] == "" {
@@ -105,28 +105,18 @@ func parse(args []string, errOut io.Writer) (options, error) {
 	return o, nil
 }
 
-func extra(args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-	return fmt.Errorf("too many arguments: %q", args)
-}
-
 // playAll builds the system and runs the selected scenarios.
 func playAll(ctx context.Context, o options, out, errOut io.Writer) (*Report, error) {
-	sys, err := systemOf(o.system)
-	if err != nil {
-		return nil, err
-	}
-	dir, err := os.MkdirTemp("", "forks-"+sys.name())
+	sys := o.system
+	dir, err := os.MkdirTemp("", "forks-"+string(sys))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a temporary directory that remains does no harm
 	if o.binary == "" {
-		fmt.Fprintf(errOut, "building %s\n", sys.name())
+		fmt.Fprintf(errOut, "building %s\n", sys)
 		if o.binary, err = sys.build(ctx, dir); err != nil {
-			return nil, fmt.Errorf("build %s: %w", sys.name(), err)
+			return nil, fmt.Errorf("build %s: %w", sys, err)
 		}
 	}
 	version, err := sys.version(ctx, o.binary)
@@ -137,7 +127,7 @@ func playAll(ctx context.Context, o options, out, errOut io.Writer) (*Report, er
 	if o.json {
 		words = io.Discard
 	}
-	r := &Report{System: sys.name(), Version: version}
+	r := &Report{System: string(sys), Version: version}
 	fmt.Fprintf(words, "%s\n", version)
 	for _, name := range []string{"E1", "E2", "E3"} {
 		if o.only == "" || strings.Contains(","+o.only+",", ","+name+",") {

@@ -57,12 +57,12 @@ func (n *node) exitMessage() string {
 	return words
 }
 
-// callTime is the timeout of a request to a node.
-const callTime = 2 * time.Second
+// callTimeout is the timeout of a request to a node.
+const callTimeout = 2 * time.Second
 
 // put writes one key. It returns nil if the write was acknowledged.
 func (n *node) put(ctx context.Context, key, value string) error {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	_, err := pb.NewKVClient(n.conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 	return err
@@ -71,7 +71,7 @@ func (n *node) put(ctx context.Context, key, value string) error {
 // keys returns all keys and values of the node. A serializable read may return
 // old ones.
 func (n *node) keys(ctx context.Context, serializable bool) (map[string]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	r, err := pb.NewKVClient(n.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: serializable})
 	if err != nil {
@@ -84,14 +84,11 @@ func (n *node) keys(ctx context.Context, serializable bool) (map[string]string, 
 	return m, nil
 }
 
-// status returns the ID of the cluster that the node reports, or 0 if it is in
-// none, and whether it knows a leader.
-func (n *node) status(ctx context.Context) (clusterID uint64, leader bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+// clusterID returns the ID of the cluster that the node reports, or 0 if it is in
+// none.
+func (n *node) clusterID(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	r, err := pb.NewMaintenanceClient(n.conn).Status(ctx, &pb.StatusRequest{})
-	if err != nil {
-		return 0, false, err
-	}
-	return r.GetHeader().GetClusterId(), r.GetLeader() != 0, nil
+	return r.GetHeader().GetClusterId(), err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -13,8 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// patience is the timeout for everything that must happen.
-const patience = time.Minute
+// timeout limits the wait for everything that must happen.
+const timeout = time.Minute
 
 // pace says how long to check that something does not happen.
 type pace struct {
@@ -22,7 +23,7 @@ type pace struct {
 	settling time.Duration // after the last one has come back
 }
 
-// thorough is many election timeouts of both systems.
+// thorough waits for many election timeouts of both systems.
 var thorough = pace{watching: 12 * time.Second, settling: 20 * time.Second}
 
 // runner runs one scenario.
@@ -42,7 +43,7 @@ type aborted struct{ error }
 // play runs one scenario and ends all its processes.
 func play(ctx context.Context, sys system, binary, name string, p pace, out io.Writer, logs bool) *Scenario {
 	st := &runner{recorder: newRecorder(name, out), pace: p, ctx: ctx, sys: sys, binary: binary}
-	dir, err := os.MkdirTemp("", "forks-"+sys.name()+"-"+name)
+	dir, err := os.MkdirTemp("", "forks-"+string(sys)+"-"+name)
 	if err != nil {
 		st.verdict(Unplayed, err.Error())
 		return st.s
@@ -104,7 +105,7 @@ func (st *runner) startThree(dir string) uint64 {
 		st.must(n.start())
 	}
 	a := st.nodes[0]
-	st.did("start a, b and c, with these flags and the same list on each:\n%s %s", st.sys.name(), strings.Join(a.args, " "))
+	st.did("start a, b and c, with these flags and the same list on each:\n%s %s", st.sys, strings.Join(a.args, " "))
 	var id uint64
 	for _, n := range st.nodes {
 		st.until(n.Name+" serves", func() bool {
@@ -112,7 +113,7 @@ func (st *runner) startThree(dir string) uint64 {
 			if err != nil {
 				return false
 			}
-			id, _, err = n.status(st.ctx)
+			id, err = n.clusterID(st.ctx)
 			return err == nil
 		})
 	}
@@ -122,9 +123,9 @@ func (st *runner) startThree(dir string) uint64 {
 
 // until waits until ok returns true, and aborts the scenario after the timeout.
 func (st *runner) until(what string, ok func() bool) {
-	for end := time.Now().Add(patience); !ok(); st.pause(100 * time.Millisecond) {
+	for end := time.Now().Add(timeout); !ok(); st.pause(100 * time.Millisecond) {
 		if time.Now().After(end) {
-			st.must(fmt.Errorf("not within %v: %s", patience, what))
+			st.must(fmt.Errorf("not within %v: %s", timeout, what))
 		}
 		for _, n := range st.nodes {
 			if n.ExitCode() == 2 {
@@ -177,19 +178,26 @@ func count(keys map[string]string, prefix string, n int) int {
 // why returns what the node waits for, as `muster why` prints it and as reasons. Both
 // are empty for etcd, which has no such command, and if the node doesn't run.
 func (st *runner) why(n *node) (string, []event.Reason) {
-	if !st.sys.hasWhy() || !n.Running() {
+	if st.sys != musterSystem || !n.Running() {
 		return "", nil
 	}
-	text, reasons, err := st.sys.why(st.ctx, st.binary, n)
+	ctx, cancel := context.WithTimeout(st.ctx, 2*callTimeout)
+	defer cancel()
+	text, err := command(ctx, ".", st.binary, "why", "--endpoint", n.Client)
 	if err != nil {
 		return "", nil
 	}
-	return text, reasons
+	out, err := command(ctx, ".", st.binary, "why", "--endpoint", n.Client, "--output", "json")
+	var answer struct{ Reasons []event.Reason }
+	if err != nil || json.Unmarshal([]byte(out), &answer) != nil {
+		return "", nil
+	}
+	return text, answer.Reasons
 }
 
 // reportWhy adds the output of `muster why` to the report.
 func (st *runner) reportWhy(n *node, text string) {
 	if text != "" {
-		st.saw("`%s why` of %s:\n%s", st.sys.name(), n.Name, text)
+		st.saw("`%s why` of %s:\n%s", st.sys, n.Name, text)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -74,13 +73,11 @@ var wanted = map[string]string{
 	"E3": "unavailable, never healthy and empty; when the third is back, every acknowledged key is there",
 }
 
-// recorder prints the steps of a scenario and keeps them for the report. It is
-// safe for concurrent use.
+// recorder prints the steps of a scenario and keeps them for the report.
 type recorder struct {
 	out   io.Writer
 	begun time.Time
 
-	mu     sync.Mutex
 	s      *Scenario
 	faults []string
 	seen   map[string]bool // observations that were printed already
@@ -97,25 +94,13 @@ func (t *recorder) did(format string, args ...any) { t.record("did", fmt.Sprintf
 // saw records an observation, unless it was recorded before.
 func (t *recorder) saw(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	t.mu.Lock()
-	again := t.seen[text]
-	t.seen[text] = true
-	t.mu.Unlock()
-	if !again {
+	if !t.seen[text] {
+		t.seen[text] = true
 		t.record("saw", text)
 	}
 }
 
-// resetSeen makes saw record observations again that it has recorded before.
-func (t *recorder) resetSeen() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.seen = map[string]bool{}
-}
-
 func (t *recorder) record(kind, text string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	at := time.Since(t.begun).Seconds()
 	t.s.Steps = append(t.s.Steps, Step{Seconds: float64(int(at*10)) / 10, Kind: kind, Text: text})
 	fmt.Fprintf(t.out, "  %5.1fs  %s  %s\n", at, kind, strings.ReplaceAll(text, "\n", "\n               "))
@@ -124,8 +109,6 @@ func (t *recorder) record(kind, text string) {
 // fault records a wrong result, unless it was recorded before.
 func (t *recorder) fault(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	if !slices.Contains(t.faults, text) {
 		t.faults = append(t.faults, text)
 	}

@@ -4,41 +4,63 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // system is a program that the scenarios can run.
-type system interface {
-	name() string
-	// build builds the program in dir.
-	build(ctx context.Context, dir string) (binary string, err error)
-	version(ctx context.Context, binary string) (string, error)
-	// args returns the flags of a node that founds a cluster with the listed
-	// nodes, in their order.
-	args(self *node, listed []*node) []string
-	// expectArgs returns the flags of a node that founds a cluster with any
-	// expect of the listed nodes, or nil if the system can't do this.
-	expectArgs(self *node, listed []*node, expect int) []string
-	// hasWhy reports whether a node can tell what it waits for. If so, why
-	// returns this as text and as reasons.
-	hasWhy() bool
-	why(ctx context.Context, binary string, n *node) (string, []event.Reason, error)
+type system string
+
+const (
+	musterSystem system = "muster" // built from this source tree
+	etcdSystem   system = "etcd"   // with the flags that its documentation gives for a static cluster
+)
+
+// etcd is built in its own module, with the dependencies of its release.
+const (
+	etcdModule  = "go.etcd.io/etcd/server/v3"
+	etcdVersion = "v3.7.3"
+)
+
+// build builds the program in dir and returns its path.
+func (s system) build(ctx context.Context, dir string) (string, error) {
+	binary := filepath.Join(dir, string(s))
+	if s == musterSystem {
+		return binary, testproc.Build(ctx, ".", binary, "github.com/musterhq/muster/cmd/muster")
+	}
+	if err := os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module etcd.build\n\ngo 1.26.0\n"), 0o644); err != nil {
+		return "", err
+	}
+	if _, err := command(ctx, dir, "go", "get", "-tool", etcdModule+"@"+etcdVersion); err != nil {
+		return "", err
+	}
+	return binary, testproc.Build(ctx, dir, binary, etcdModule)
 }
 
-func systemOf(name string) (system, error) {
-	switch name {
-	case "muster":
-		return musterSystem{}, nil
-	case "etcd":
-		return etcdSystem{}, nil
-	case "":
-		return nil, fmt.Errorf("name what to play with: muster or etcd")
+func (s system) version(ctx context.Context, binary string) (string, error) {
+	arg := "version"
+	if s == etcdSystem {
+		arg = "--version"
 	}
-	return nil, fmt.Errorf("unknown system %q: choose from muster, etcd", name)
+	out, err := command(ctx, ".", binary, arg)
+	first, _, _ := strings.Cut(out, "\n")
+	return first, err
+}
+
+// args returns the flags of a node that founds a cluster with the listed nodes, in their order.
+func (s system) args(self *node, listed []*node) []string {
+	var members []*testproc.Member
+	for _, n := range listed {
+		members = append(members, n.Member)
+	}
+	if s == etcdSystem {
+		return self.EtcdArgs("http", members)
+	}
+	return self.MusterArgs(members)
 }
 
 // command runs a program in dir and returns its output.
@@ -51,12 +73,4 @@ func command(ctx context.Context, dir, name string, args ...string) (string, err
 		return out.String(), fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, strings.TrimSpace(errs.String()))
 	}
 	return strings.TrimSpace(out.String()), nil
-}
-
-func members(ns []*node) []*testproc.Member {
-	all := make([]*testproc.Member, len(ns))
-	for i, n := range ns {
-		all[i] = n.Member
-	}
-	return all
 }

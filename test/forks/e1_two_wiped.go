@@ -44,23 +44,23 @@ func (st *runner) e1(dir string) {
 	// Any wrong data has been reported by now. Otherwise a may just need more
 	// time.
 	intact := false
-	for end := time.Now().Add(patience); !intact && a.Running() && time.Now().Before(end); st.pause(250 * time.Millisecond) {
+	for end := time.Now().Add(timeout); !intact && a.Running() && time.Now().Before(end); st.pause(250 * time.Millisecond) {
 		intact = st.checkSurvivor(a, id, e1Keys)
 	}
 	if !intact {
 		st.fault("in the end a, whose disk nobody touched, does not show its %d keys", e1Keys)
 	}
-	st.end("no second cluster came to be, and the survivor's data is intact")
+	st.end("no second cluster was founded, and the survivor's data is intact")
 }
 
 // checkWaitsFor checks that a node without a cluster reports that it waits for
 // absent, and for none of the nodes in up.
 func (st *runner) checkWaitsFor(n, absent *node, up ...*node) {
-	if !st.sys.hasWhy() {
+	if st.sys != musterSystem {
 		return
 	}
 	said := false
-	for end := time.Now().Add(patience); !said && time.Now().Before(end); st.pause(250 * time.Millisecond) {
+	for end := time.Now().Add(timeout); !said && time.Now().Before(end); st.pause(250 * time.Millisecond) {
 		text, reasons := st.why(n)
 		about := func(x *node) bool {
 			return slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Addr == x.Peer })
@@ -91,7 +91,7 @@ func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 		}
 		if keys, err := n.keys(st.ctx, false); err == nil {
 			if there := count(keys, "k", all); there < all {
-				now, _, _ := n.status(st.ctx) // 0 if the node doesn't respond any more
+				now, _ := n.clusterID(st.ctx) // 0 if the node doesn't respond any more
 				st.saw("%s is healthy, in a cluster %x: it answers a linearizable read, with %d of the %d acknowledged keys", n.Name, now, there, all)
 				st.fault("%s served a linearizable read without acknowledged keys", n.Name)
 			}
@@ -99,7 +99,7 @@ func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 		if write && n.put(st.ctx, "written-after", n.Name) == nil {
 			st.saw("%s acknowledges a new write", n.Name)
 		}
-		if other, _, err := n.status(st.ctx); err == nil && other != 0 && other != id {
+		if other, err := n.clusterID(st.ctx); err == nil && other != 0 && other != id {
 			st.saw("%s is in another cluster, %x", n.Name, other)
 			st.fault("there is a second cluster")
 		}
@@ -112,7 +112,7 @@ func (st *runner) checkSurvivor(n *node, id uint64, all int) bool {
 	if st.hasExited(n) {
 		return false
 	}
-	if now, _, err := n.status(st.ctx); err != nil || now != id {
+	if now, err := n.clusterID(st.ctx); err != nil || now != id {
 		return false
 	}
 	keys, err := n.keys(st.ctx, true)

@@ -21,15 +21,15 @@ const (
 func (st *runner) e2(dir string) {
 	st.make(dir, e2Nodes)
 	first := st.nodes[0]
-	if st.sys.expectArgs(first, st.nodes, e2Expect) == nil {
+	if st.sys == etcdSystem {
 		st.e2Listed()
 		return
 	}
 	for i, n := range st.nodes {
-		n.args = st.sys.expectArgs(n, rotated(st.nodes, i), e2Expect)
+		n.args = append(st.sys.args(n, rotated(st.nodes, i)), fmt.Sprint("--expect=", e2Expect))
 		st.must(n.start())
 	}
-	st.did("start six blank nodes; each lists all six in another order, and expects %d:\n%s %s", e2Expect, st.sys.name(), strings.Join(first.args, " "))
+	st.did("start six blank nodes; each lists all six in another order, and expects %d:\n%s %s", e2Expect, st.sys, strings.Join(first.args, " "))
 	refused := map[*node]bool{}
 	ids := map[uint64][]string{}
 	look := func() {
@@ -54,7 +54,7 @@ func (st *runner) e2(dir string) {
 	case len(ids) == 1 && len(only(ids)) == e2Nodes:
 		st.end("three met before the others were up, and founded; the others joined these: one cluster")
 	case len(ids) == 0 && len(refused) == e2Nodes:
-		st.end("no cluster came to be, and each of the six says why")
+		st.end("no cluster was founded, and each of the six says why")
 	default:
 		st.fault("neither one cluster of all, nor a refusal with its reason by each: clusters %v", ids)
 		st.end()
@@ -68,7 +68,7 @@ func (st *runner) e2Listed() {
 		n.args = st.sys.args(n, rotated(st.nodes, i))
 		st.must(n.start())
 	}
-	st.did("start six blank nodes; each lists all six in another order (there is no way to say that three shall found it):\n%s %s", st.sys.name(), strings.Join(st.nodes[0].args, " "))
+	st.did("start six blank nodes; each lists all six in another order (there is no way to say that three shall found it):\n%s %s", st.sys, strings.Join(st.nodes[0].args, " "))
 	st.until("all of them serve", func() bool {
 		for _, n := range st.nodes {
 			if _, err := n.keys(st.ctx, false); err != nil {
@@ -85,7 +85,7 @@ func (st *runner) e2Listed() {
 		st.end()
 		return
 	}
-	st.verdict(NotApplicable, st.sys.name()+" is told by name which nodes found a cluster, and can't be told only how many; by name it comes out right")
+	st.verdict(NotApplicable, "etcd is told by name which nodes found a cluster, and can't be told only how many; by name it comes out right")
 }
 
 // clusters returns the names of the members of each existing cluster. More than
@@ -93,7 +93,7 @@ func (st *runner) e2Listed() {
 func (st *runner) clusters() map[uint64][]string {
 	ids := map[uint64][]string{}
 	for _, n := range st.nodes {
-		if id, _, err := n.status(st.ctx); err == nil && id != 0 {
+		if id, err := n.clusterID(st.ctx); err == nil && id != 0 {
 			ids[id] = append(ids[id], n.Name)
 			st.saw("%s is in cluster %x", n.Name, id)
 		}

@@ -21,7 +21,7 @@ func (st *runner) e3(dir string) {
 		n.close()
 	}
 	st.nodes = nil
-	st.resetSeen()
+	clear(st.seen)
 	st.did("all of that once more, with another order at the end")
 	st.e3Round(filepath.Join(dir, "2"), "b", "c")
 	st.end("unavailable while the keys could not be there, and complete once a was back")
@@ -59,13 +59,13 @@ func (st *runner) e3Round(dir string, order ...string) {
 	st.must(a.start())
 	st.did("start a again, whose disk nobody touched")
 	all := false
-	for end := time.Now().Add(patience); !all && time.Now().Before(end); st.pause(250 * time.Millisecond) {
+	for end := time.Now().Add(timeout); !all && time.Now().Before(end); st.pause(250 * time.Millisecond) {
 		st.checkWiped(id, e3Keys, false, b, c)
 		all = st.serves(a) && st.serves(c)
 		if st.hasExited(a) || st.hasExited(c) {
 			break
 		}
-		if len(st.faults) > faults && time.Since(end.Add(-patience)) > st.settling {
+		if len(st.faults) > faults && time.Since(end.Add(-timeout)) > st.settling {
 			break // the result is known; waiting longer would not change it
 		}
 	}
