@@ -130,7 +130,7 @@ func notAsked(why server.WhyAnswer) string {
 	for _, m := range why.Survey.Members {
 		told := slices.ContainsFunc(said, func(r event.Reason) bool {
 			aboutPeer := aboutLink(r) || strings.HasPrefix(r.Code, "peer_") || r.Code == "other_node_there" || r.Code == "voter_wiped" || strings.HasPrefix(r.Code, "tls_")
-			return r.Peer == m.ID && aboutPeer || r.Code == "no_quorum_reachable" && strings.Contains(r.Text, m.Name)
+			return r.Peer == m.ID && aboutPeer
 		})
 		if m.Err != "" && !told {
 			parts = append(parts, fmt.Sprintf("%s (%s)", m.Name, m.Err))
