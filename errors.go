@@ -37,7 +37,7 @@ var (
 	ErrRefused = node.ErrRefused
 
 	// ErrRemoved means that this node was removed from its cluster for good.
-	ErrRemoved = node.ErrRemoved
+	ErrRemoved = member.ErrRemoved
 
 	// ErrStopped means that the node was closed or has failed; see Node.Err.
 	ErrStopped = node.ErrStopped
@@ -57,11 +57,11 @@ var (
 	// ErrRolledBack means that other members know a later run of this node. So its disk was put
 	// back to an older state, or copied, and may have forgotten what the member acknowledged.
 	// The directory can't be used again. Such an error is also an ErrData.
-	ErrRolledBack = node.ErrRolledBack
+	ErrRolledBack = member.ErrRolledBack
 
 	// ErrOldGeneration means that the cluster lost its majority and was re-formed without this
 	// node (see ForceNew). The directory can't be used again. Such an error is also an ErrData.
-	ErrOldGeneration = node.ErrOldGeneration
+	ErrOldGeneration = member.ErrOldGeneration
 
 	// ErrDisk means that a write or sync failed, or that the disk was full when the node started.
 	// The node has stopped. What it acknowledged before is kept.
@@ -102,7 +102,7 @@ func classify(err error) error {
 	switch {
 	case err == nil, is(ErrRemoved, ErrData, ErrDisk):
 		return err
-	case errors.As(err, &corrupt), is(node.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
+	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
 		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin):
 		return fmt.Errorf("%w: %w", ErrData, err)

@@ -86,10 +86,12 @@ func (n *Node) Survey(ctx context.Context) event.Survey { return n.node.Survey(c
 // Leave removes this node from the cluster for good, and returns when that is applied. The
 // node then stops with ErrRemoved. ErrRefused means that the remaining members would have no
 // quorum, or fewer voters than the policy's floor.
-func (n *Node) Leave(ctx context.Context) error { return n.node.Leave(ctx, false) }
+func (n *Node) Leave(ctx context.Context) error { return n.Remove(ctx, n.Glance().Self) }
 
 // LeaveBelowFloor is like [Node.Leave], but ignores the policy's floor.
-func (n *Node) LeaveBelowFloor(ctx context.Context) error { return n.node.Leave(ctx, true) }
+func (n *Node) LeaveBelowFloor(ctx context.Context) error {
+	return n.RemoveBelowFloor(ctx, n.Glance().Self)
+}
 
 // Remove removes the member with the given ID or alias for good; see [Node.Leave]. If the ID
 // belongs to an announced member, Remove withdraws the announcement.
@@ -142,7 +144,7 @@ func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why st
 // README lists the forms. Errors: ErrNotLeader on any member but the leader, because only the
 // leader knows the state of all members; ErrConfig if suppose is invalid.
 func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
-	f, err := n.node.Foresee(ctx, suppose)
+	f, err := n.node.Forecast(ctx, suppose)
 	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrStopped) && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
@@ -180,15 +182,16 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 }
 
 // Stop calls [Node.HandOver] and then [Node.Close]. The node remains a member of its cluster.
-func (n *Node) Stop(ctx context.Context) error { return closeError(n.node.Stop(ctx)) }
+func (n *Node) Stop(ctx context.Context) error {
+	n.HandOver(ctx)
+	return n.Close()
+}
 
 // Close stops the node at once. It returns when all goroutines have ended and all files are
 // synced and closed. It may be called more than once. If a write to the log hangs for several
 // election timeouts, Close returns ErrStalled instead of waiting for it.
-func (n *Node) Close() error { return closeError(n.node.Close()) }
-
-// closeError makes ErrStalled an ErrDisk.
-func closeError(err error) error {
+func (n *Node) Close() error {
+	err := n.node.Close()
 	if errors.Is(err, ErrStalled) {
 		return fmt.Errorf("%w: %w", ErrDisk, err)
 	}

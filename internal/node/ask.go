@@ -10,15 +10,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// AnswerError is the error that the Answer function of another member returned.
-type AnswerError struct {
-	From cluster.NodeID
-	Text string
-}
-
-// Error implements error.
-func (e *AnswerError) Error() string { return fmt.Sprintf("%s answers: %s", e.From, e.Text) }
-
 // Ask sends a question to the Answer function of a member and returns the answer; see
 // muster.Node.Ask.
 func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {

@@ -12,11 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
 
-// ErrStalled is returned if the files could not be closed because the disk has stalled. They
-// are closed, and the lock of the data directory is released, when the disk works again or the
-// process ends.
-var ErrStalled = errors.New("the disk has stalled")
-
 // closeLimits is how long closing may take before it counts as stalled, as a multiple of
 // stallLimit. A state machine may have much to finish.
 const closeLimits = 30
@@ -38,11 +33,7 @@ func (n *Node) end() {
 		err = cause // errors of closing may be consequences of cause
 	}
 	n.err = err
-	text := ""
-	if n.err != nil {
-		text = n.err.Error()
-	}
-	e := event.Stopped{Err: text}
+	e := event.Stopped{Err: errorText(err)}
 	n.log.Info(e.Text(), "event", e.Kind())
 	if n.cfg.OnEvent != nil {
 		n.cfg.OnEvent(e)
@@ -75,7 +66,7 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 // closes all files.
 func (n *Node) closeAll(cause error) error {
 	left := n.in.close()
-	_ = n.tr.Close() // always returns nil; ends all calls of the handler
+	_ = n.tr.Close() // ends all calls of the handler
 	n.wg.Wait()
 	for _, p := range left.proposals {
 		p.Finish(nil, stopped(cause))

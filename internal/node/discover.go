@@ -20,15 +20,15 @@ func (n *Node) discover() {
 	for _, p := range n.cfg.Discovery {
 		s := &source{Provider: p}
 		n.sources = append(n.sources, s)
-		n.spawn(func() {
-			s.Find(n.ctx, n.cfg.Self.PeerAddr, func(addrs []string, err error) { n.reported(s, addrs, err) })
+		n.wg.Go(func() {
+			s.Find(n.ctx, n.cfg.Self.PeerAddr, func(addrs []string, err error) { n.handleDiscovery(s, addrs, err) })
 		})
 	}
 }
 
-// reported handles a result of a discovery provider. It logs an error unless the last one was
+// handleDiscovery handles a result of a discovery provider. It logs an error unless the last one was
 // the same.
-func (n *Node) reported(s *source, addrs []string, err error) {
+func (n *Node) handleDiscovery(s *source, addrs []string, err error) {
 	s.mu.Lock()
 	news := err != nil && (s.err == nil || s.err.Error() != err.Error())
 	s.err = err

@@ -58,7 +58,7 @@ func (n *Node) waitWhenFull() {
 	})
 	if n.cfg.Room != nil {
 		n.cfg.Room.Begin()
-		n.spawn(n.logDiskFull)
+		n.wg.Go(n.logDiskFull)
 	}
 }
 

@@ -29,10 +29,18 @@ func withoutStaleBeats(in []inbound) []inbound {
 	var seen []beat
 	for i := len(in) - 1; i >= 0; i-- {
 		b := in[i].batch
-		stale := func(m *raftpb.Message) bool { return superseded(&seen, in[i].from, m) }
-		if kept := filterFromEnd(b.Raft, stale); len(kept) < len(b.Raft) {
+		var kept []*raftpb.Message // a copy of b.Raft with nil for each stale message; nil if none is stale
+		for j, m := range slices.Backward(b.Raft) {
+			if superseded(&seen, in[i].from, m) {
+				if kept == nil {
+					kept = slices.Clone(b.Raft)
+				}
+				kept[j] = nil
+			}
+		}
+		if kept != nil {
 			fresh := *b // don't change the batch that was received
-			fresh.Raft = kept
+			fresh.Raft = slices.DeleteFunc(kept, func(m *raftpb.Message) bool { return m == nil })
 			in[i].batch = &fresh
 		}
 	}
@@ -60,26 +68,4 @@ func superseded(seen *[]beat, from cluster.NodeID, m *raftpb.Message) bool {
 	}
 	*seen = append(*seen, beat{from, typ, m.GetTerm(), context})
 	return false
-}
-
-// filterFromEnd returns the messages for which drop returns false, in their order. It calls
-// drop for the last message first. If no message is dropped, it returns all itself.
-func filterFromEnd(all []*raftpb.Message, drop func(*raftpb.Message) bool) []*raftpb.Message {
-	var kept []*raftpb.Message // in reverse order; nil until a message is dropped
-	for i := len(all) - 1; i >= 0; i-- {
-		switch dropped := drop(all[i]); {
-		case dropped && kept == nil:
-			kept = make([]*raftpb.Message, 0, len(all))
-			for j := len(all) - 1; j > i; j-- {
-				kept = append(kept, all[j])
-			}
-		case !dropped && kept != nil:
-			kept = append(kept, all[i])
-		}
-	}
-	if kept == nil {
-		return all
-	}
-	slices.Reverse(kept)
-	return kept
 }

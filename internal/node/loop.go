@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"time"
 )
@@ -10,7 +11,7 @@ import (
 func (n *Node) loop() {
 	ticker := time.NewTicker(n.cfg.Heartbeat)
 	defer ticker.Stop()
-	defer n.surviveBrokenLog()
+	defer n.recoverLogPanic()
 	n.ticked.start()
 	n.m.Drive()
 	for n.ctx.Err() == nil {
@@ -41,9 +42,9 @@ func (n *Node) loop() {
 	}
 }
 
-// surviveBrokenLog recovers from the panic with which raft reacts to a log that can't be read,
+// recoverLogPanic recovers from the panic with which raft reacts to a log that can't be read,
 // and stops the node. All other panics are bugs and continue.
-func (n *Node) surviveBrokenLog() {
+func (n *Node) recoverLogPanic() {
 	if n.m.LogError() == nil {
 		return
 	}
@@ -63,4 +64,28 @@ func (n *Node) step(in inputs) {
 	for _, b := range in.batches {
 		n.m.Messages(b.from, b.batch)
 	}
+}
+
+// onLoop runs work on the event loop and returns its result. If it returns an error, the event
+// loop may still run work later.
+func onLoop[T any](ctx context.Context, n *Node, work func() T) (T, error) {
+	var none T
+	out := make(chan T, 1)
+	if !n.call(func() { out <- work() }) {
+		return none, n.stoppedErr()
+	}
+	select {
+	case v := <-out:
+		return v, nil
+	case <-ctx.Done():
+		return none, ctx.Err()
+	case <-n.ctx.Done():
+		return none, n.stoppedErr()
+	}
+}
+
+// Alive returns nil as soon as the event loop has responded.
+func (n *Node) Alive(ctx context.Context) error {
+	_, err := onLoop(ctx, n, func() struct{} { return struct{}{} })
+	return err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/diskio"
@@ -86,7 +87,7 @@ func Start(cfg Config) (*Node, error) {
 		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
 		reading: map[uint64]*read{}, done: make(chan struct{}),
 	}
-	n.cfg.Config.Logger = raftLogger{n.log}
+	n.cfg.Config.Logger = raftLogger{replica.DiscardLogger(), n.log}
 	n.live.changed = make(chan struct{})
 	n.streams.sending, n.streams.failed = map[cluster.NodeID]progress{}, map[cluster.NodeID]failure{}
 	if cfg.SnapshotRate > 0 {
@@ -103,19 +104,15 @@ func Start(cfg Config) (*Node, error) {
 	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
 	n.discover() // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
-	n.spawn(n.loop)
-	n.spawn(n.appender)
-	n.spawn(func() { n.applier(a) })
-	n.spawn(n.deliverEvents)
-	n.spawn(n.compareClocks)
-	n.spawn(n.watchDisk)
+	n.wg.Go(n.loop)
+	n.wg.Go(n.appender)
+	n.wg.Go(func() { n.applier(a) })
+	n.wg.Go(n.deliverEvents)
+	n.wg.Go(n.compareClocks)
+	n.wg.Go(n.watchDisk)
 	n.waitWhenFull()
 	go n.end()
 	return n, nil
-}
-
-func (n *Node) spawn(f func()) {
-	n.wg.Go(f)
 }
 
 // errClosed is the cause of n.ctx after Close.

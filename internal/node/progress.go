@@ -76,8 +76,25 @@ func (s *streams) transfers(now time.Time, limit int64) (out []diagnose.Transfer
 		f := s.failed[to]
 		out = append(out, diagnose.Transfer{Peer: to, Index: f.index, Err: f.err, Age: now.Sub(f.when)})
 	}
-	if f := s.refused; f != nil {
+	if f := s.receiveErr; f != nil {
 		out = append(out, diagnose.Transfer{Peer: f.from, Incoming: true, Err: f.err, NoSpace: errors.Is(f.err, snapshot.ErrNoSpace), Age: now.Sub(f.when)})
 	}
 	return out
+}
+
+// eventThrottle decides when to emit an event about the progress of a snapshot: after each tenth of
+// the data, but at most once a second. The first and the last event are never skipped.
+type eventThrottle struct {
+	last int64     // number of tenths at the last event; -1: no event yet
+	at   time.Time // time of the last event
+}
+
+// due reports whether to emit an event now that have of total bytes are transferred.
+func (t *eventThrottle) due(have, total int64, now time.Time) bool {
+	tenth := have * 10 / max(total, 1)
+	if tenth <= t.last || (t.last >= 0 && tenth < 10 && now.Sub(t.at) < time.Second) {
+		return false
+	}
+	t.last, t.at = tenth, now
+	return true
 }

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"time"
 
+	"go.etcd.io/raft/v3"
+
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
@@ -27,7 +29,7 @@ func (b *runtime) SetPeers(addrs map[cluster.NodeID]string) { b.tr.SetPeers(addr
 // Call implements member.Network.
 func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done func(wire.Response, wire.Hello, error)) {
 	n := (*Node)(b)
-	n.spawn(func() {
+	n.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, timeout)
 		defer cancel()
 		resp, hello, err := n.tr.Call(ctx, addr, to, req)
@@ -44,14 +46,14 @@ func (b *runtime) Apply(j member.ApplyJob) { b.applies.put(j) }
 // Later implements member.Workers.
 func (b *runtime) Later(work, done func()) {
 	n := (*Node)(b)
-	n.spawn(func() {
+	n.wg.Go(func() {
 		work()
 		n.call(done)
 	})
 }
 
 // Changed implements member.Watcher.
-func (b *runtime) Changed(v *member.View) { b.live.show(v) }
+func (b *runtime) Changed(v *member.View) { b.live.publish(v) }
 
 // Progress implements member.Watcher.
 func (b *runtime) Progress(applied, committed uint64) {
@@ -92,19 +94,16 @@ func (b *runtime) Fail(err error) { (*Node)(b).fail(err) }
 
 // raftLogger logs the messages of go.etcd.io/raft at debug level. Events report what matters
 // to operators.
-type raftLogger struct{ log *slog.Logger }
+type raftLogger struct {
+	raft.Logger // discards debug messages, and panics on fatal ones
+	log         *slog.Logger
+}
 
-func (l raftLogger) say(v ...any)                { l.log.Debug("raft: " + fmt.Sprint(v...)) }
-func (l raftLogger) sayf(f string, v ...any)     { l.log.Debug("raft: " + fmt.Sprintf(f, v...)) }
-func (l raftLogger) Debug(v ...any)              {}
-func (l raftLogger) Debugf(f string, v ...any)   {}
-func (l raftLogger) Info(v ...any)               { l.say(v...) }
-func (l raftLogger) Infof(f string, v ...any)    { l.sayf(f, v...) }
-func (l raftLogger) Warning(v ...any)            { l.say(v...) }
-func (l raftLogger) Warningf(f string, v ...any) { l.sayf(f, v...) }
-func (l raftLogger) Error(v ...any)              { l.say(v...) }
-func (l raftLogger) Errorf(f string, v ...any)   { l.sayf(f, v...) }
-func (l raftLogger) Fatal(v ...any)              { panic(fmt.Sprint(v...)) }
-func (l raftLogger) Fatalf(f string, v ...any)   { panic(fmt.Sprintf(f, v...)) }
-func (l raftLogger) Panic(v ...any)              { panic(fmt.Sprint(v...)) }
-func (l raftLogger) Panicf(f string, v ...any)   { panic(fmt.Sprintf(f, v...)) }
+func (l raftLogger) print(v ...any)              { l.log.Debug("raft: " + fmt.Sprint(v...)) }
+func (l raftLogger) printf(f string, v ...any)   { l.log.Debug("raft: " + fmt.Sprintf(f, v...)) }
+func (l raftLogger) Info(v ...any)               { l.print(v...) }
+func (l raftLogger) Infof(f string, v ...any)    { l.printf(f, v...) }
+func (l raftLogger) Warning(v ...any)            { l.print(v...) }
+func (l raftLogger) Warningf(f string, v ...any) { l.printf(f, v...) }
+func (l raftLogger) Error(v ...any)              { l.print(v...) }
+func (l raftLogger) Errorf(f string, v ...any)   { l.printf(f, v...) }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/musterhq/muster/internal/node/member"
+
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -20,7 +22,7 @@ func (n *Node) Status() *cluster.Status {
 	select {
 	case <-n.ctx.Done():
 		s.State = "stopped"
-		if errors.Is(context.Cause(n.ctx), ErrRemoved) {
+		if errors.Is(context.Cause(n.ctx), member.ErrRemoved) {
 			s.Stage = string(wire.Removed)
 		}
 	default:
@@ -37,7 +39,7 @@ func (n *Node) Status() *cluster.Status {
 			continue
 		}
 		m.Connected, m.Err = links[m.ID].Connected, links[m.ID].Err
-		if p, ok := n.streams.to(m.ID); ok {
+		if p, ok := n.streams.progressTo(m.ID); ok {
 			m.Sent, m.Total = p.at, p.total
 		}
 	}

@@ -57,21 +57,12 @@ func (n *Node) applier(a *member.Applier) {
 			return
 		}
 		for len(jobs) > 0 {
-			applied, checkpoint, err := a.RunBatch(jobs)
+			applied, done, err := a.RunBatch(jobs)
 			if err != nil {
 				n.fail(err)
 				return
 			}
-			n.in.put(func(in *inputs) {
-				if checkpoint != nil {
-					in.completed = append(in.completed, *checkpoint)
-				}
-				for _, j := range jobs[:applied] {
-					if j.Apply != nil {
-						in.completed = append(in.completed, member.Completion{Apply: j.Apply})
-					}
-				}
-			})
+			n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })
 			jobs = jobs[applied:]
 		}
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -99,7 +98,7 @@ func (k killer) run(ctx context.Context, dir, overlay string, verbose bool) (by 
 	case r.build != "":
 		return "", fmt.Errorf("does not compile: %s", r.build)
 	case r.ran == 0:
-		return "", fmt.Errorf("no test was run: %s", strings.TrimSpace(lastLine(out)))
+		return "", fmt.Errorf("no test was run: %s", lastLine(out))
 	case r.timedOut && k.hangs:
 		return "hangs in " + r.failed, nil
 	case r.timedOut:
@@ -167,7 +166,7 @@ func (k killer) simulate(ctx context.Context, dir, overlay string, verbose bool)
 	}
 	failed := simFailed.FindSubmatch(out)
 	if failed == nil {
-		return "", fmt.Errorf("the simulator failed without a seed: %s", strings.TrimSpace(lastLine(out)))
+		return "", fmt.Errorf("the simulator failed without a seed: %s", lastLine(out))
 	}
 	return clip(fmt.Sprintf("%s seeds: %s", failed[1], failed[2])), nil
 }
@@ -191,11 +190,6 @@ func execute(ctx context.Context, verbose bool, name string, args ...string) ([]
 }
 
 func lastLine(out []byte) string {
-	last := ""
-	for s := bufio.NewScanner(bytes.NewReader(out)); s.Scan(); {
-		if s.Text() != "" {
-			last = s.Text()
-		}
-	}
-	return last
+	out = bytes.TrimSpace(out)
+	return string(out[bytes.LastIndexByte(out, '\n')+1:])
 }

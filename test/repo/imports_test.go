@@ -70,7 +70,7 @@ var allowed = []struct {
 
 	{6, "internal/storage/recovery", "cluster internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/replica internal/node/member internal/storage/fsys"},
 
-	{7, "internal/testkit/sim", "cluster event statemachine kv internal/lessor internal/testkit/crashfs internal/testkit/history internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/node/member internal/storage/recovery"},
+	{7, "internal/testkit/sim", "cluster event statemachine kv internal/lessor internal/testkit/crashfs internal/testkit/history internal/network/wire internal/storage/fsys internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/node/member internal/storage/recovery"},
 
 	{7, ".", "cluster discovery internal/address event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
 

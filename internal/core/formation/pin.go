@@ -36,8 +36,7 @@ func (f *Formation) pinned() bool {
 // its pinned cluster responds.
 func (f *Formation) explainOwnPin() []event.Reason {
 	reasons := []event.Reason{f.reason(whyPinned, nil)}
-	for i := range f.peers {
-		p := &f.peers[i]
+	for p := range f.allPeers() {
 		switch code := f.problemWith(p); {
 		case p.live && p.inCluster(f.cfg.Cluster):
 			reasons = append(reasons, f.reason(whyPinOther, p))

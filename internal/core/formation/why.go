@@ -178,8 +178,8 @@ func (f *Formation) explainTwoClusters() event.Reason {
 	var clusters []string
 	for _, id := range f.clusters() {
 		var members []string
-		for i := range f.peers {
-			if p := &f.peers[i]; p.live && p.inCluster(f.cfg.Cluster) && p.hello.ClusterID == id {
+		for p := range f.allPeers() {
+			if p.live && p.inCluster(f.cfg.Cluster) && p.hello.ClusterID == id {
 				members = append(members, p.describe())
 			}
 		}
@@ -193,8 +193,8 @@ func (f *Formation) explainTwoClusters() event.Reason {
 // seen.
 func (f *Formation) explainSeenCluster() []event.Reason {
 	var reasons []event.Reason
-	for i := range f.peers {
-		switch p := &f.peers[i]; {
+	for p := range f.allPeers() {
+		switch {
 		case !p.inCluster(f.cfg.Cluster):
 		case !p.live:
 			reasons = append(reasons, f.reason(whyClusterSilent, p))
@@ -210,8 +210,7 @@ func (f *Formation) explainSeenCluster() []event.Reason {
 func (f *Formation) explainNoCluster() []event.Reason {
 	var reasons []event.Reason
 	refused := 0 // peers that refuse this node, and so don't tell which cluster they are in
-	for i := range f.peers {
-		p := &f.peers[i]
+	for p := range f.allPeers() {
 		code := f.problemWith(p)
 		if !p.configured() || code == "" || code == whySeedsDiffer {
 			continue
@@ -374,13 +373,7 @@ func (f *Formation) listNotVisible(eligible []*peer) string {
 	return strings.Join(parts, ", ")
 }
 
-func names(ids []wire.Identity) string {
-	var names []string
-	for _, id := range ids {
-		names = append(names, id.Name)
-	}
-	return diagnose.Names(names)
-}
+func names(ids []wire.Identity) string { return diagnose.Names(nodeNames(ids)) }
 
 // duration returns the length of a number of ticks, in whole seconds.
 func (f *Formation) duration(ticks int) time.Duration {

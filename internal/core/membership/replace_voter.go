@@ -1,9 +1,5 @@
 package membership
 
-import (
-	"slices"
-)
-
 // isDead reports whether a voter has been silent for so long that a learner should
 // replace it.
 func (v *view) isDead(m MemberState) bool {
@@ -33,8 +29,6 @@ func (v *view) replaceVoters() (Change, Why) {
 		c.Demote = append(c.Demote, best.out.Member.ID)
 		why = append(why, v.replacing(best)...)
 	}
-	slices.Sort(c.Promote)
-	slices.Sort(c.Demote)
 	return c, why
 }
 

@@ -2,9 +2,9 @@ package membership
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // sentence says a change in words, by names.
@@ -36,7 +36,7 @@ func (x *simulation) sentence(c Change) string {
 	if c.Lead != 0 {
 		parts = append(parts, "hand leadership to "+x.labels(c.Lead))
 	}
-	return listed(parts)
+	return diagnose.List(parts)
 }
 
 // labels are the members' names, sorted, as a list.
@@ -46,8 +46,7 @@ func (x *simulation) labels(ids ...cluster.NodeID) string {
 		m, _ := find(x.Members, id)
 		names = append(names, label(x.Members, m))
 	}
-	slices.Sort(names)
-	return listed(names)
+	return diagnose.Names(names)
 }
 
 // label returns the name of a member. If it has replaced another member of that name, or is
@@ -63,11 +62,4 @@ func label(ms []MemberState, m MemberState) string {
 		}
 	}
 	return name(m)
-}
-
-func listed(words []string) string {
-	if n := len(words); n > 1 {
-		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
-	}
-	return strings.Join(words, "")
 }

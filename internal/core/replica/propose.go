@@ -143,11 +143,14 @@ func (r *Replica) propose(e *raftpb.Entry) error {
 	return err
 }
 
+// maxAppends is the number of log writes in flight at which new commands wait.
+const maxAppends = 2
+
 // proposeGroup proposes the waiting commands as one entry, unless too many log writes
 // are in flight. So under load many commands share one entry and one sync.
 func (r *Replica) proposeGroup() {
 	p := &r.proposals
-	if len(p.waiting) == 0 || r.appends >= r.cfg.MaxAppends || r.mayLoseVote() || r.transferring() {
+	if len(p.waiting) == 0 || r.appends >= maxAppends || r.mayLoseVote() || r.transferring() {
 		return
 	}
 	n, size := r.groupLen(p.waiting)

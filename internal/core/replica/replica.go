@@ -24,7 +24,6 @@ type Config struct {
 	Tick           cluster.Duration // length of a tick; only the durations of the policy depend on it. Default 100 ms
 
 	MaxGroupBytes   int   // maximum size of the commands in one entry; default 1 MiB
-	MaxAppends      int   // log writes in flight before commands are grouped; default 2
 	MaxPendingBytes int64 // size of the waiting commands above which a leader rejects forwarded ones; default 256 MiB
 	Logger          raft.Logger
 }
@@ -70,7 +69,6 @@ type Replica struct {
 // skips those that the state machine contains already.
 func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	cfg.MaxGroupBytes = cmp.Or(cfg.MaxGroupBytes, 1<<20)
-	cfg.MaxAppends = cmp.Or(cfg.MaxAppends, 2)
 	cfg.MaxPendingBytes = cmp.Or(cfg.MaxPendingBytes, 256<<20)
 	cfg.Tick = cmp.Or(cfg.Tick, cluster.Duration(100*time.Millisecond))
 	if newest == nil {

@@ -56,15 +56,16 @@ type Applier struct {
 	// Reused for each batch.
 	entries []statemachine.Entry
 	waiters []Waiter // for each entry, or nil
+	done    []Completion
 }
 
 // maxApply is the maximum number of commands in one call of the state machine.
 const maxApply = 4096
 
-// RunBatch carries out the first jobs, as many as possible together, and returns their
-// number. The Completion of an ApplyJob with Apply contains that Apply; the Completion of a
-// checkpoint is returned here. After an error the member must end; see Unfinished.
-func (a *Applier) RunBatch(jobs []ApplyJob) (n int, checkpoint *Completion, err error) {
+// RunBatch carries out the first jobs, as many as possible together. It returns their number,
+// and the results for [Member.Completed], which are valid until the next call. After an error
+// the member must end; see Unfinished.
+func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error) {
 	switch j := jobs[0]; {
 	case j.Begin != nil:
 		a.opened, a.through = j.Begin.Opened, j.Begin.Through
@@ -73,18 +74,20 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, checkpoint *Completion, err 
 		return 1, nil, a.restore(j)
 	case j.Checkpoint:
 		c, err := a.checkpoint()
-		return 1, c, err
+		return 1, []Completion{c}, err
 	}
-	a.entries, a.waiters = a.entries[:0], a.waiters[:0]
+	clear(a.done)
+	a.entries, a.waiters, a.done = a.entries[:0], a.waiters[:0], a.done[:0]
 	for n < len(jobs) && jobs[n].Apply != nil && len(a.entries) < maxApply {
 		for _, e := range jobs[n].Apply.Entries {
 			if err := a.add(e); err != nil {
 				return 0, nil, err
 			}
 		}
+		a.done = append(a.done, Completion{Apply: jobs[n].Apply})
 		n++
 	}
-	return n, nil, a.apply()
+	return n, a.done, a.apply()
 }
 
 // Unfinished returns the callers that wait for commands of a batch that failed.
@@ -138,8 +141,8 @@ func (a *Applier) apply() error {
 // checkpoint takes a snapshot. The state machine and the membership must be at the same
 // index. So after a start, it fails until all entries that the state machine contains have
 // been read again.
-func (a *Applier) checkpoint() (*Completion, error) {
-	c := &Completion{index: a.through}
+func (a *Applier) checkpoint() (Completion, error) {
+	c := Completion{index: a.through}
 	if a.through < a.opened {
 		c.err = errors.New("the log has not been read again yet")
 		return c, nil
@@ -151,7 +154,7 @@ func (a *Applier) checkpoint() (*Completion, error) {
 		c.draft.Abort()
 		c.err = fmt.Errorf("state machine: checkpoint at index %d: %w", a.through, err)
 		if !diskio.IsFull(err) {
-			return nil, c.err
+			return c, c.err
 		}
 	}
 	return c, nil

@@ -140,17 +140,11 @@ func (s *still) restore(img *snapshot.Image) error {
 
 func (s *still) apply() {
 	for len(s.applies) > 0 {
-		n, checkpoint, err := s.applier.RunBatch(s.applies)
+		n, done, err := s.applier.RunBatch(s.applies)
 		must(s.t, err)
-		done := s.applies[:n]
 		s.applies = s.applies[n:]
-		if checkpoint != nil {
-			s.m.Completed(*checkpoint)
-		}
-		for _, j := range done {
-			if j.Apply != nil {
-				s.m.Completed(Completion{Apply: j.Apply})
-			}
+		for _, c := range done {
+			s.m.Completed(c)
 		}
 	}
 }

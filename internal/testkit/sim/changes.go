@@ -2,7 +2,6 @@ package sim
 
 import (
 	"slices"
-	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -173,7 +172,7 @@ func (t *checker) countEdit(w *World, c wire.Change) {
 		w.saw(changesPaused)
 	case said:
 		w.saw(changesResumed)
-	case len(c.Policy) > 0 && !strings.HasPrefix(c.Request, "plan-"):
+	case len(c.Policy) > 0:
 		w.saw(policyChanged)
 	}
 }

@@ -65,13 +65,11 @@ const keys = 3
 
 // act sends an operation to some running member.
 func (c *clients) act(client int) {
-	up := c.w.running()
-	up = slices.DeleteFunc(up, func(p *process) bool { return !p.m.InCluster() || p.node.paused() })
-	if len(up) == 0 {
+	p := c.w.randomMember()
+	if p == nil {
 		c.scheduleNext(client)
 		return
 	}
-	p := up[c.w.rng.IntN(len(up))]
 	if c.w.plan.keyspace {
 		c.request(client, p)
 		return

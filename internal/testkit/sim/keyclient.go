@@ -184,7 +184,7 @@ func (w *World) compact(f Fault) {
 		return
 	}
 	w.clients.ask(operatorClient, p, &pb.CompactionRequest{Revision: rev}, func(a *attempt) {
-		if a.op.Fate == history.Happened && a.reply.Err == nil {
+		if a.happened() {
 			w.saw(historyCompacted)
 		}
 	})

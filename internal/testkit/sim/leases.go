@@ -77,7 +77,7 @@ func (t *leaseKeeper) step() {
 		t.busy = true
 		t.p.command(takeOver, func(a *attempt) {
 			t.busy = false
-			if a.op.Fate == history.Happened && a.reply.Err == nil {
+			if a.happened() {
 				// Not now: this is called within Apply, where the store must not be called.
 				t.p.node.w.schedule(0, "taken over", t.p, func() { t.l.TakeOver(term, t.k.store) })
 			}
@@ -186,7 +186,7 @@ func (t *leaseKeeper) run(r *lessor.Renewal, done func(*lessor.Renewal)) {
 			t.p.confirm(again)
 		case step == lessor.Propose:
 			t.p.node.w.saw(noteTakenBack)
-			t.p.command(cmd, func(a *attempt) { again(a.op.Fate == history.Happened && a.reply.Err == nil) })
+			t.p.command(cmd, func(a *attempt) { again(a.happened()) })
 		default:
 			done(r)
 		}

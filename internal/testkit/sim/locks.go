@@ -60,21 +60,12 @@ func (w *World) renewAtDeposed() {
 
 func (t *lockClient) scheduleNext() {
 	t.w.after(30*millisecond+t.w.jitter(400*millisecond), "tenant", func() {
-		if p := t.member(); p == nil {
+		if p := t.w.randomMember(); p == nil {
 			t.scheduleNext()
 		} else if !t.w.clients.stopped {
 			t.act(p)
 		}
 	})
-}
-
-// member returns a random member that accepts requests, or nil.
-func (t *lockClient) member() *process {
-	up := slices.DeleteFunc(t.w.running(), func(p *process) bool { return !p.m.InCluster() || p.node.paused() })
-	if len(up) == 0 {
-		return nil
-	}
-	return up[t.w.rng.IntN(len(up))]
 }
 
 func (t *lockClient) act(p *process) {
@@ -87,7 +78,7 @@ func (t *lockClient) act(p *process) {
 		r := &pb.LeaseRevokeRequest{ID: t.lease}
 		t.forget()
 		t.w.clients.ask(t.client, p, r, func(a *attempt) {
-			if p := t.member(); p != nil && a.happened() {
+			if p := t.w.randomMember(); p != nil && a.happened() {
 				t.w.checker.keys.revoked[r.GetID()] = true
 				t.renew(p, r.GetID())
 			}
@@ -179,7 +170,7 @@ func (t *lockClient) keep(id int64) {
 		if t.lease != id || t.w.clients.stopped {
 			return
 		}
-		p := t.member()
+		p := t.w.randomMember()
 		if old := t.w.deposed(); old != nil && t.w.rng.IntN(2) == 0 {
 			p = old // clients don't know that it was deposed
 		}

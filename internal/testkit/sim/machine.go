@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path/filepath"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/history"
 	"github.com/musterhq/muster/statemachine"
@@ -119,18 +120,9 @@ func (r *registers) write(name string, sync bool) error {
 		err = r.fs.Rename(tmp, name)
 	}
 	if err == nil && sync {
-		err = r.syncDir()
+		err = fsys.SyncDir(r.fs, r.dir)
 	}
 	return err
-}
-
-func (r *registers) syncDir() error {
-	d, err := r.fs.OpenDir(r.dir)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
 }
 
 // Checkpoint implements statemachine.Machine.

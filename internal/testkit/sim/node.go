@@ -78,10 +78,7 @@ func (n *node) start() {
 		n.w.logf("%s doesn't come up: it was removed", n.host)
 		n.gone = true
 		p.end(err)
-	case errors.Is(err, member.ErrRolledBack):
-		n.w.logf("%s doesn't come up: %v", n.host, err)
-		p.end(err)
-	case errors.Is(err, member.ErrOldGeneration) && n.refused:
+	case errors.Is(err, member.ErrRolledBack), errors.Is(err, member.ErrOldGeneration) && n.refused:
 		n.w.logf("%s doesn't come up: %v", n.host, err)
 		p.end(err)
 	case err == nil && n.refused:

@@ -50,20 +50,17 @@ func (w *World) schedule(d instant, what string, who *process, do func()) {
 	heap.Push(&w.agenda, &turn{at: w.now + max(d, 0), seq: w.seq, what: what, who: who, do: do})
 }
 
-// step runs the next action. It returns false if there is none.
-func (w *World) step() bool {
-	if w.agenda.Len() == 0 {
-		return false
-	}
+// step runs the next action.
+func (w *World) step() {
 	e := heap.Pop(&w.agenda).(*turn)
 	w.now = e.at
 	if p := e.who; p != nil {
 		if p.dead {
-			return true
+			return
 		}
 		if p.node.paused() {
 			p.node.parked = append(p.node.parked, e)
-			return true
+			return
 		}
 	}
 	w.note(e)
@@ -71,7 +68,6 @@ func (w *World) step() bool {
 	if e.who != nil {
 		e.who.settle()
 	}
-	return true
 }
 
 // paused reports whether the node is paused. Actions that were held back during a

@@ -110,20 +110,12 @@ func (p *process) applyAll() error {
 	jobs := p.applies
 	p.applies = nil
 	for len(jobs) > 0 {
-		n, checkpoint, err := p.applier.RunBatch(jobs)
+		n, done, err := p.applier.RunBatch(jobs)
 		if err != nil {
 			return err
 		}
-		var done []member.Completion
-		if checkpoint != nil {
-			done = append(done, *checkpoint)
-		}
-		for _, j := range jobs[:n] {
-			if j.Apply != nil {
-				done = append(done, member.Completion{Apply: j.Apply})
-			}
-		}
 		jobs = jobs[n:]
+		done = slices.Clone(done)
 		// Without jitter, so that the results keep their order.
 		p.input("applied", 0, func() {
 			for _, c := range done {

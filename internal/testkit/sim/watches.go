@@ -53,9 +53,8 @@ func (v *watcher) scheduleNext() {
 			}
 		}
 		if v.p == nil {
-			up := slices.DeleteFunc(v.w.running(), func(p *process) bool { return !p.m.InCluster() || p.node.paused() })
-			if len(up) > 0 {
-				v.begin(up[v.w.rng.IntN(len(up))])
+			if p := v.w.randomMember(); p != nil {
+				v.begin(p)
 			}
 		}
 		v.look()

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -207,4 +208,13 @@ func (w *World) checkHistories() {
 	if err != nil {
 		w.fail("clients: %v", err)
 	}
+}
+
+// randomMember returns a random member that accepts requests, or nil.
+func (w *World) randomMember() *process {
+	up := slices.DeleteFunc(w.running(), func(p *process) bool { return !p.m.InCluster() || p.node.paused() })
+	if len(up) == 0 {
+		return nil
+	}
+	return up[w.rng.IntN(len(up))]
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"time"
@@ -18,12 +17,6 @@ import (
 // changeOnce requests a membership or policy change once and waits for the reply.
 func (n *Node) changeOnce(ctx context.Context, c wire.Change) wire.ChangeReply {
 	return n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { n.m.Change(c, reply) })
-}
-
-// transferOnce begins a transfer of leadership to the voter to, or to the best one if to is 0.
-// The reply says whether the transfer has begun, not whether it succeeds.
-func (n *Node) transferOnce(ctx context.Context, to cluster.NodeID) wire.ChangeReply {
-	return n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { reply(n.m.TransferLeadership(to)) })
 }
 
 // awaitReply calls ask on the event loop, and waits until reply is called. ask may call reply
@@ -52,7 +45,7 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 // Change makes a membership or policy change, whichever member leads. It repeats the request,
 // with the same request ID, until the change is applied or refused, or ctx ends.
 func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, error) {
-	c.Request = newRequest()
+	c.Request = rand.Text()
 	unknown := false
 	var last wire.ChangeReply
 	for {
@@ -96,7 +89,7 @@ func membershipErr(v *member.View) error {
 	case v.InCluster():
 		return nil
 	case v.Stage == wire.Removed:
-		return ErrRemoved
+		return member.ErrRemoved
 	}
 	return ErrNotMember
 }
@@ -107,9 +100,9 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	return err
 }
 
-// Foresee returns the membership changes that the leader plans; see event.Forecast. It returns
+// Forecast returns the membership changes that the leader plans; see event.Forecast. It returns
 // ErrNotLeader if this node doesn't lead.
-func (n *Node) Foresee(ctx context.Context, suppose string) (event.Forecast, error) {
+func (n *Node) Forecast(ctx context.Context, suppose string) (event.Forecast, error) {
 	type answer struct {
 		f   event.Forecast
 		err error
@@ -124,37 +117,73 @@ func (n *Node) Foresee(ctx context.Context, suppose string) (event.Forecast, err
 	return a.f, a.err
 }
 
-// Alive returns nil as soon as the event loop has responded.
-func (n *Node) Alive(ctx context.Context) error {
-	_, err := onLoop(ctx, n, func() struct{} { return struct{}{} })
-	return err
-}
-
-// onLoop runs work on the event loop and returns its result. If it returns an error, the event
-// loop may still run work later.
-func onLoop[T any](ctx context.Context, n *Node, work func() T) (T, error) {
-	var none T
-	out := make(chan T, 1)
-	if !n.call(func() { out <- work() }) {
-		return none, n.stoppedErr()
-	}
-	select {
-	case v := <-out:
-		return v, nil
-	case <-ctx.Done():
-		return none, ctx.Err()
-	case <-n.ctx.Done():
-		return none, n.stoppedErr()
-	}
-}
-
 func (n *Node) electionTimeout() time.Duration {
 	return time.Duration(n.cfg.ElectionTicks) * n.cfg.Heartbeat
 }
 
-// newRequest returns a random request ID.
-func newRequest() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails: crypto/rand ends the program instead
-	return hex.EncodeToString(b[:])
+// Remove removes the member with the given ID or alias, or withdraws the announcement of one;
+// see muster.Node.Remove. With belowFloor, the cluster may have fewer voters afterwards than
+// the policy demands.
+func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) error {
+	if m, ok := n.live.view.Load().Membership.Known(id); ok {
+		id = m.ID
+	}
+	step := wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: id}, BelowFloor: belowFloor}
+	reply, err := n.Change(ctx, wire.Change{Steps: []wire.Step{step}, Why: "asked for"})
+	if id == n.cfg.Self.NodeID && (errors.Is(err, member.ErrRemoved) || errors.Is(context.Cause(n.ctx), member.ErrRemoved)) {
+		return nil // this node learned of its removal before the reply arrived
+	}
+	if err != nil || id != n.cfg.Self.NodeID {
+		return err
+	}
+	if !n.leads(n.live.view.Load()) {
+		n.call(func() { n.m.Left(reply.Index) })
+		return nil
+	}
+	// A leader that removes itself leads until the change is complete. Then the node stops.
+	select {
+	case <-n.ctx.Done():
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: the removal is decided, but not completed yet: %w", ErrUnknownOutcome, ctx.Err())
+	}
+}
+
+// Announce announces a new member; see muster.Node.Announce.
+func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
+	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: time.Now().UnixMilli()}
+	index, err := n.changeMember(ctx, wire.Step{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: &a})
+	a.Index = index
+	return a, err
+}
+
+// Promote requests the promotion of a learner; see muster.Node.Promote.
+func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
+	_, err := n.changeMember(ctx, wire.Step{Op: wire.OpVote, Member: cluster.Member{ID: id}})
+	return err
+}
+
+// Readdress changes the peer URLs of an announced member, or records the address to which a
+// member will move; see muster.Node.Readdress.
+func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
+	_, err := n.changeMember(ctx, wire.Step{Op: wire.OpReaddress, Member: cluster.Member{ID: id}, Announced: &cluster.Announced{ID: id, PeerURLs: peerURLs}})
+	return err
+}
+
+// changeMember makes a membership change with one step and returns its log index. It then
+// waits until this node has applied the change, or until ctx ends.
+func (n *Node) changeMember(ctx context.Context, s wire.Step) (index uint64, err error) {
+	reply, err := n.Change(ctx, wire.Change{Steps: []wire.Step{s}, Why: "asked for"})
+	if err != nil {
+		return 0, err
+	}
+	_ = n.wait(ctx, func(v *member.View) bool { return v.Status.Applied >= reply.Index })
+	return reply.Index, nil
+}
+
+// newID returns a random ID for an announced member.
+func newID() cluster.NodeID {
+	var i cluster.Incarnation
+	_, _ = rand.Read(i[:]) // never fails: crypto/rand ends the program instead
+	return i.NodeID()
 }

@@ -22,12 +22,12 @@ import (
 type streams struct {
 	limit *rate.Limiter
 
-	mu        sync.Mutex
-	sending   map[cluster.NodeID]progress
-	receiving *progress                  // nil: no snapshot is being received
-	from      cluster.NodeID             // sender of receiving
-	failed    map[cluster.NodeID]failure // by receiver, if the last snapshot could not be sent
-	refused   *failure                   // why the last snapshot could not be received; nil: it was
+	mu         sync.Mutex
+	sending    map[cluster.NodeID]progress
+	receiving  *progress                  // nil: no snapshot is being received
+	from       cluster.NodeID             // sender of receiving
+	failed     map[cluster.NodeID]failure // by receiver, if the last snapshot could not be sent
+	receiveErr *failure                   // why the last snapshot could not be received; nil: it was
 }
 
 // sendAttempts is how often this node tries to send a snapshot before it reports a failure to
@@ -37,9 +37,10 @@ const sendAttempts = 10
 // Stream implements member.Network.
 func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message, done func(error)) {
 	n := (*Node)(b)
-	n.spawn(func() {
+	n.wg.Go(func() {
 		err := n.stream(to, img, m)
-		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: n.streams.sent(to), Total: img.Size(), Done: err == nil, Err: text(err)})
+		p, _ := n.streams.progressTo(to)
+		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: p.at, Total: img.Size(), Done: err == nil, Err: errorText(err)})
 		n.streams.ended(to, img.Index, err)
 		n.call(func() { done(err) })
 	})
@@ -51,10 +52,10 @@ func (n *Node) stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message)
 		return fmt.Errorf("encode snapshot message: %w", err)
 	}
 	n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Total: img.Size()})
-	steps := tenths{at: time.Now()}
+	throttle := eventThrottle{at: time.Now()}
 	opt := snapshot.SendOptions{Limit: n.streams.limit, Message: message, Progress: func(sent, total int64) {
 		n.streams.send(to, progress{index: img.Index, at: sent, total: total})
-		if sent < total && steps.due(sent, total, time.Now()) {
+		if sent < total && throttle.due(sent, total, time.Now()) {
 			n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: sent, Total: total})
 		}
 	}}
@@ -79,23 +80,6 @@ func (n *Node) memberName(id cluster.NodeID) string {
 	return m.Name
 }
 
-// tenths decides when to emit an event about the progress of a snapshot: after each tenth of
-// the data, but at most once a second. The first and the last event are never skipped.
-type tenths struct {
-	last int64     // number of tenths at the last event; -1: no event yet
-	at   time.Time // time of the last event
-}
-
-// due reports whether to emit an event now that have of total bytes are transferred.
-func (t *tenths) due(have, total int64, now time.Time) bool {
-	tenth := have * 10 / max(total, 1)
-	if tenth <= t.last || (t.last >= 0 && tenth < 10 && now.Sub(t.at) < time.Second) {
-		return false
-	}
-	t.last, t.at = tenth, now
-	return true
-}
-
 func (n *Node) streamOnce(to cluster.NodeID, img *snapshot.Image, opt snapshot.SendOptions) error {
 	conn, err := n.tr.OpenSnapshot(n.ctx, to)
 	if err != nil {
@@ -109,11 +93,11 @@ func (n *Node) streamOnce(to cluster.NodeID, img *snapshot.Image, opt snapshot.S
 func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) {
 	n := (*Node)(x)
 	from := peer.Self.NodeID
-	steps, index := tenths{last: -1}, uint64(0)
+	throttle, index := eventThrottle{last: -1}, uint64(0)
 	received := func(meta snapshot.Meta, have, total int64) {
 		n.streams.receive(from, progress{index: meta.Index, at: have, total: total})
 		index = meta.Index
-		if steps.due(have, total, time.Now()) {
+		if throttle.due(have, total, time.Now()) {
 			n.emit(event.SnapshotReceiving{From: from, Name: peer.Self.Name, Index: meta.Index, Have: have, Total: total, Done: have == total})
 		}
 	}
@@ -141,13 +125,7 @@ func (s *streams) send(to cluster.NodeID, p progress) {
 	s.sending[to] = p.withMarks(s.sending[to], time.Now())
 }
 
-func (s *streams) sent(to cluster.NodeID) int64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sending[to].at
-}
-
-func (s *streams) to(id cluster.NodeID) (progress, bool) {
+func (s *streams) progressTo(id cluster.NodeID) (progress, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p, ok := s.sending[id]
@@ -183,9 +161,9 @@ func (s *streams) received(from cluster.NodeID, err error) progress {
 	defer s.mu.Unlock()
 	switch {
 	case err == nil:
-		s.refused = nil
+		s.receiveErr = nil
 	case !errors.Is(err, snapshot.ErrStale) && !errors.Is(err, snapshot.ErrBusy):
-		s.refused = &failure{err: err, when: time.Now(), from: from}
+		s.receiveErr = &failure{err: err, when: time.Now(), from: from}
 	}
 	if s.receiving == nil {
 		return progress{}
@@ -195,7 +173,7 @@ func (s *streams) received(from cluster.NodeID, err error) progress {
 	return p
 }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}

@@ -13,7 +13,7 @@ import (
 func TestChangesOutside(t *testing.T) {
 	n := &Node{ctx: t.Context()}
 	n.cfg.Self.NodeID = 7
-	for stage, want := range map[wire.Stage]error{wire.Blank: ErrNotMember, wire.Promised: ErrNotMember, wire.Removed: ErrRemoved} {
+	for stage, want := range map[wire.Stage]error{wire.Blank: ErrNotMember, wire.Promised: ErrNotMember, wire.Removed: member.ErrRemoved} {
 		n.live.view.Store(&member.View{Stage: stage})
 		if err := n.SetPolicy(t.Context(), nil, ""); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", stage, err, want)

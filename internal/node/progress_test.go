@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestTenths: a stream tells how far it is at most ten times and once a second,
-// and always of its beginning and its end.
-func TestTenths(t *testing.T) {
+// TestEventThrottle: a transfer reports its progress at most ten times and once a second, and
+// always reports its start and its end.
+func TestEventThrottle(t *testing.T) {
 	for name, c := range map[string]struct {
 		total, step int64
 		each        time.Duration
@@ -19,7 +19,7 @@ func TestTenths(t *testing.T) {
 		"in between": {total: 100, step: 10, each: 400 * time.Millisecond, want: []int64{0, 30, 60, 90, 100}},
 		"nothing":    {total: 0, step: 1, want: []int64{0}},
 	} {
-		steps, now := tenths{last: -1}, time.Unix(1, 0)
+		steps, now := eventThrottle{last: -1}, time.Unix(1, 0)
 		var told []int64
 		for have := int64(0); have <= c.total; have += c.step {
 			if steps.due(have, c.total, now) {

@@ -1,0 +1,107 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// HandOver prepares the cluster for the stop of this node: it transfers leadership to another
+// voter, and this node's vote to a learner that is ready. It returns when that is done, has
+// failed, or ctx ends. Failures are only logged, because the node can stop anyway.
+func (n *Node) HandOver(ctx context.Context) {
+	var steps []wire.Step
+	for ctx.Err() == nil && n.leads(n.live.view.Load()) {
+		steps, _ = onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
+		reply := n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { reply(n.m.TransferLeadership(0)) })
+		if reply.Status != wire.ChangeApplied {
+			n.log.Warn("leadership could not be handed over before stopping", "reason", reply.Reason)
+			return
+		}
+		try, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+		// Wait for the new leader. If this node still leads after the timeout, try again.
+		_ = n.wait(try, func(v *member.View) bool { return v.Status.Leader != 0 && !n.leads(v) })
+		cancel()
+	}
+	n.standDown(ctx, steps)
+}
+
+// standDown makes a learner a voter in place of this node. steps is the change that this node
+// planned while it led; if it is empty, the leader plans the change. standDown takes at most
+// two election timeouts.
+func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
+	v := n.live.view.Load()
+	self, ok := v.Membership.Member(n.cfg.Self.NodeID)
+	spare := slices.ContainsFunc(v.Membership.Members, func(m cluster.Member) bool { return m.Role == cluster.Learner })
+	if ctx.Err() != nil || !v.InCluster() || !ok || self.Role != cluster.Voter || !spare {
+		return
+	}
+	if len(steps) == 0 {
+		steps = []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: self.ID}}}
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+	defer cancel()
+	if n.wait(ctx, func(v *member.View) bool { return v.Status.Leader != 0 }) != nil {
+		return
+	}
+	reply := n.changeOnce(ctx, wire.Change{Request: rand.Text(), Steps: steps, Why: "it stops"})
+	if reply.Status != wire.ChangeApplied {
+		n.log.Debug("the vote stays with this member", "reason", reply.Reason)
+		return
+	}
+	n.log.Info("another member votes in this one's place while it is away")
+}
+
+// Transfer transfers leadership to the voter to, and returns when this node sees the new
+// leader. If to is 0, the leader chooses a voter, and another one if the first does not lead
+// within two election timeouts.
+func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
+	old := n.live.view.Load().Status.Leader
+	if to != 0 && old == to {
+		return nil
+	}
+	moved := func(v *member.View) bool {
+		l := v.Status.Leader
+		return l != 0 && (l == to || (to == 0 && l != old))
+	}
+	for retry := false; ; retry = true {
+		try, cancel := ctx, context.CancelFunc(func() {})
+		if retry { // the old leader may have stepped down, and then Change would wait for a new one
+			try, cancel = context.WithTimeout(ctx, 2*n.electionTimeout())
+		}
+		_, err := n.Change(try, wire.Change{Steps: []wire.Step{{Op: wire.OpTransfer, Member: cluster.Member{ID: to}}}, Why: "asked for"})
+		cancel()
+		if err != nil && !(retry && to == 0 && n.lostLeadership(old)) {
+			return err
+		}
+		try, cancel = context.WithTimeout(ctx, 2*n.electionTimeout())
+		err = n.wait(try, moved)
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return fmt.Errorf("%w: leadership has not moved yet: %w", ErrUnknownOutcome, err)
+		case try.Err() == nil:
+			return err
+		case to == 0 && n.lostLeadership(old):
+			return fmt.Errorf("%w: this member has stopped leading, and nobody else leads yet", ErrUnknownOutcome)
+		}
+	}
+}
+
+// lostLeadership reports whether the former leader old is this node, and no leader is known
+// now. Then this node has no leadership to transfer.
+func (n *Node) lostLeadership(old cluster.NodeID) bool {
+	return old == n.cfg.Self.NodeID && n.live.view.Load().Status.Leader == 0
+}
+
+// leads reports whether this node leads a cluster with other voters.
+func (n *Node) leads(v *member.View) bool {
+	return v.InCluster() && v.Status.Leader == n.cfg.Self.NodeID && len(v.Membership.Voters()) > 1
+}
