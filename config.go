@@ -184,14 +184,14 @@ func (c Config) withDefaults() Config {
 // if the data directory doesn't belong to a member yet.
 func (c Config) Validate() error {
 	faults := c.faults()
-	if c.withPlainAddresses().noWay() {
+	if c.withPlainAddresses().noStartMode() {
 		faults = append(faults, errNoWay)
 	}
 	return configError(faults)
 }
 
-// noWay reports whether the configuration doesn't say how to found or join a cluster.
-func (c Config) noWay() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
+// noStartMode reports whether the configuration doesn't say how to found or join a cluster.
+func (c Config) noStartMode() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
 
 var errNoWay = errors.New(`no way to a cluster was chosen; choose one of
   Seeds (--seeds a:2380,b:2380,c:2380)  found a cluster together with these nodes, or join the one they are in

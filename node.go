@@ -85,10 +85,10 @@ func (n *Node) Survey(ctx context.Context) event.Survey { return n.node.Survey(c
 
 // Leave removes this node from the cluster for good, and returns when that is applied. The
 // node then stops with ErrRemoved. ErrRefused means that the remaining members would have no
-// quorum, or fewer voters than the policy's floor.
+// quorum, or fewer voters than the policy's minimum number of voters.
 func (n *Node) Leave(ctx context.Context) error { return n.Remove(ctx, n.Glance().Self) }
 
-// LeaveBelowFloor is like [Node.Leave], but ignores the policy's floor.
+// LeaveBelowFloor is like [Node.Leave], but ignores the policy's minimum number of voters.
 func (n *Node) LeaveBelowFloor(ctx context.Context) error {
 	return n.RemoveBelowFloor(ctx, n.Glance().Self)
 }
@@ -99,7 +99,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID) error {
 	return n.node.Remove(ctx, id, false)
 }
 
-// RemoveBelowFloor is like [Node.Remove], but ignores the policy's floor.
+// RemoveBelowFloor is like [Node.Remove], but ignores the policy's minimum number of voters.
 func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 	return n.node.Remove(ctx, id, true)
 }
@@ -140,8 +140,8 @@ func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why st
 }
 
 // Plan returns the membership changes that the cluster would make next, with reasons. It makes
-// none of them. suppose may contain assumptions such as "remove n3" or "fail n1, fail n2"; the
-// README lists the forms. Errors: ErrNotLeader on any member but the leader, because only the
+// none of them. suppose may contain assumptions such as "remove n3" or "fail n1, fail n2";
+// docs/membership.md lists the forms. Errors: ErrNotLeader on any member but the leader, because only the
 // leader knows the state of all members; ErrConfig if suppose is invalid.
 func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
 	f, err := n.node.Forecast(ctx, suppose)

@@ -38,7 +38,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.noWay() {
+	if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
 	if err := ctx.Err(); err != nil {
@@ -90,26 +90,26 @@ func (s *starting) start() (*Node, error) {
 	if _, err := dir.LoadState(&state); err != nil {
 		return nil, err
 	}
-	if (state.Stage == "" || state.Stage == wire.Blank) && cfg.noWay() {
+	if (state.Stage == "" || state.Stage == wire.Blank) && cfg.noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
-	hc, err := s.open(dir)
+	nc, err := s.open(dir)
 	if err != nil {
 		return nil, err
 	}
-	if hc.Listener, hc.More, err = s.listen(); err != nil {
+	if nc.Listener, nc.More, err = s.listen(); err != nil {
 		return nil, err
 	}
-	hc.Self = wire.Identity{
+	nc.Self = wire.Identity{
 		Incarnation: dir.Identity().Incarnation, NodeID: dir.Identity().Incarnation.NodeID(),
-		Name: cfg.Name, PeerAddr: advertised(cfg, hc.Listener), Zone: cfg.Zone,
+		Name: cfg.Name, PeerAddr: advertised(cfg, nc.Listener), Zone: cfg.Zone,
 	}
-	hc.Self.ClientAddr, hc.Self.ClientMore, _ = strings.Cut(strings.Join(addrs(cfg.ClientAdvertise), ","), ",")
-	h, err := node.Start(hc)
+	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(strings.Join(addrs(cfg.ClientAdvertise), ","), ",")
+	n, err := node.Start(nc)
 	if err != nil {
 		return nil, err
 	}
-	return &Node{node: h, addr: hc.Self.PeerAddr}, nil
+	return &Node{node: n, addr: nc.Self.PeerAddr}, nil
 }
 
 // listen listens for peers on all addresses.

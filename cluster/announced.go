@@ -75,7 +75,7 @@ func (m *Membership) Known(id NodeID) (Member, bool) {
 }
 
 // At returns the member that has the peer address addr, that will move to it,
-// or that is announced there. It ignores the member besides.
+// or that is announced there. It ignores the member whose ID is besides.
 func (m *Membership) At(addr string, besides NodeID) (NodeID, bool) {
 	for _, mem := range m.Members {
 		if mem.ID != besides && (sameAddr(mem.PeerAddr, addr) || mem.MovesTo != "" && sameAddr(mem.MovesTo, addr)) {

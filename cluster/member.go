@@ -93,10 +93,10 @@ func (m Member) KnownAs() NodeID {
 // become a voter yet. The etcd API shows only these members as learners.
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
-// Renewed returns m with the fields that a member determines itself taken from
-// told: name, addresses and zone.
-func (m Member) Renewed(told Member) Member {
-	m.Name, m.PeerAddr, m.ClientAddr, m.ClientMore, m.Zone = told.Name, told.PeerAddr, told.ClientAddr, told.ClientMore, told.Zone
+// Renewed returns a copy of m with the name, addresses and zone of reported. A member sets
+// these fields itself.
+func (m Member) Renewed(reported Member) Member {
+	m.Name, m.PeerAddr, m.ClientAddr, m.ClientMore, m.Zone = reported.Name, reported.PeerAddr, reported.ClientAddr, reported.ClientMore, reported.Zone
 	if sameAddr(m.MovesTo, m.PeerAddr) {
 		m.MovesTo = ""
 	}
@@ -228,9 +228,8 @@ func (m *Membership) Remove(id NodeID, index uint64) {
 	m.Removed = slices.Insert(m.Removed, j, t)
 }
 
-// Reform makes only the single member and voter of a cluster that was re-formed
-// at index. All other members get tombstones, and all announcements are
-// dropped.
+// Reform re-forms the cluster at index, with the given member as its single voter. All other
+// members get tombstones, and all announcements are dropped.
 func (m *Membership) Reform(only Member, generation, index uint64) {
 	for _, mem := range m.Clone().Members {
 		if mem.ID != only.ID {

@@ -62,9 +62,9 @@ type Election struct {
 type Ballot struct {
 	Candidate NodeID      `json:"candidate"`
 	Voter     NodeID      `json:"voter"`
-	Term      uint64      `json:"term"`          // the term in which the candidate would lead
-	Poll      bool        `json:"poll"`          // a pre-vote, which asks whether an election could be won (Raft thesis, section 9.6)
-	Granted   bool        `json:"granted"`       //
+	Term      uint64      `json:"term"` // the term in which the candidate would lead
+	Poll      bool        `json:"poll"` // a pre-vote, which asks whether an election could be won (Raft thesis, section 9.6)
+	Granted   bool        `json:"granted"`
 	Why       VoteRefusal `json:"why,omitempty"` // why the vote was refused, if known
 	Ago       int64       `json:"ago_ms"`
 }

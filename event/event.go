@@ -1,8 +1,8 @@
 // Package event defines the events and reasons that muster reports to
 // operators.
 //
-// The same values are used for log lines, `muster why`, the console and tests.
-// This package only defines them; other packages return them and the host logs
+// The same values are used for log lines, `muster why` and tests.
+// This package only defines them; other packages return them and the node logs
 // them.
 package event
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -12,13 +13,10 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// printWhy writes one screen: this node, its leader, the others, and what shows
-// between them. What one section says the next doesn't repeat.
+// printWhy prints the reasons of this node, of its leader and of the other members, and then
+// the problems between members. It prints no reason twice.
 func printWhy(w io.Writer, endpoint string, why server.WhyAnswer) {
-	who := why.Node
-	if who == "" {
-		who = why.ID.String()
-	}
+	who := cmp.Or(why.Node, why.ID.String())
 	switch {
 	case why.Stage == "removed":
 		fmt.Fprintf(w, "%s at %s was removed from its cluster.\n", who, endpoint)
@@ -42,31 +40,30 @@ func printWhy(w io.Writer, endpoint string, why server.WhyAnswer) {
 	}
 }
 
-// section is what one node says, or what shows between all.
+// section is a heading with the reasons below it.
 type section struct {
 	title   string
 	reasons []event.Reason
 }
 
-// ownTitle is left out where there is nothing else.
+// ownTitle is the heading of this node's reasons. It is omitted if there is no other section.
 const ownTitle = "This node says:"
 
-// whySections are the screen's parts that say something that those before them
-// don't.
+// whySections returns the sections to print, without empty ones.
 func whySections(why server.WhyAnswer) []section {
 	var out []section
-	var said, links, none []event.Reason
+	var printed, links []event.Reason
 	add := func(title string, owner cluster.NodeID, reasons, links []event.Reason) {
-		if rest := less(owner, reasons, links, said); len(rest) > 0 {
+		if rest := withoutRepeats(owner, reasons, links, printed); len(rest) > 0 {
 			out = append(out, section{title, rest})
-			said = append(said, rest...)
+			printed = append(printed, rest...)
 		}
 	}
 	var others []event.Witness
 	if s := why.Survey; s != nil {
 		others = s.Members
 		if slices.ContainsFunc(others, func(m event.Witness) bool { return m.Err == "" }) {
-			links = s.Reasons // else they are but this node's own words
+			links = s.Reasons // otherwise they only repeat this node's reasons
 		}
 	}
 	add(ownTitle, why.ID, why.Reasons, links)
@@ -78,7 +75,7 @@ func whySections(why server.WhyAnswer) []section {
 			add(m.Name+" says:", m.ID, m.Reasons, links)
 		}
 	}
-	add("Between the members:", 0, links, none)
+	add("Between the members:", 0, links, nil)
 	return out
 }
 
@@ -91,15 +88,16 @@ func idOf(name string, ms []event.Witness) cluster.NodeID {
 	return 0
 }
 
-// less leaves out what was said before, and what the survey tells better: one
-// end's view of a link, and peers that the reason of a lost quorum names already.
-func less(owner cluster.NodeID, reasons, links, said []event.Reason) []event.Reason {
+// withoutRepeats returns the reasons of the member owner, except those that were printed
+// already or that another reason explains better. links holds the reasons of the survey, which
+// describe both ends of a connection.
+func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason) []event.Reason {
 	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == "no_quorum_reachable" })
 	return slices.DeleteFunc(slices.Clone(reasons), func(r event.Reason) bool {
 		if r.Code == "peer_unreachable" && named {
 			return true
 		}
-		if slices.ContainsFunc(said, func(s event.Reason) bool {
+		if slices.ContainsFunc(printed, func(s event.Reason) bool {
 			return (s.Peer != 0 || s.Addr != "") && s.Code == r.Code && s.Peer == r.Peer && s.Text == r.Text
 		}) {
 			return true
@@ -117,7 +115,8 @@ func aboutLink(r event.Reason) bool {
 	return r.Code == "peer_unreachable" || r.Code == "one_way_link" || r.Code == "link_down"
 }
 
-// notAsked names the members that did not answer and of which nothing else was said.
+// notAsked returns a line that names the members that did not respond, or "". It omits those
+// whose silence a reason explains.
 func notAsked(why server.WhyAnswer) string {
 	if why.Survey == nil {
 		if why.LeaderErr != "" {
@@ -125,14 +124,14 @@ func notAsked(why server.WhyAnswer) string {
 		}
 		return ""
 	}
-	said := slices.Concat(why.Reasons, why.LeaderReasons, why.Survey.Reasons)
+	printed := slices.Concat(why.Reasons, why.LeaderReasons, why.Survey.Reasons)
 	var parts []string
 	for _, m := range why.Survey.Members {
-		told := slices.ContainsFunc(said, func(r event.Reason) bool {
+		explained := slices.ContainsFunc(printed, func(r event.Reason) bool {
 			aboutPeer := aboutLink(r) || strings.HasPrefix(r.Code, "peer_") || r.Code == "other_node_there" || r.Code == "voter_wiped" || strings.HasPrefix(r.Code, "tls_")
 			return r.Peer == m.ID && aboutPeer
 		})
-		if m.Err != "" && !told {
+		if m.Err != "" && !explained {
 			parts = append(parts, fmt.Sprintf("%s (%s)", m.Name, m.Err))
 		}
 	}
@@ -142,8 +141,7 @@ func notAsked(why server.WhyAnswer) string {
 	return "Could not be asked: " + strings.Join(parts, ", ")
 }
 
-// textWidth is where lines of reasons are broken: two columns less than what a
-// wide terminal has.
+// textWidth is the column at which reasons are wrapped, for a terminal of 100 columns.
 const textWidth = 98
 
 func printReasons(w io.Writer, reasons []event.Reason) {
@@ -156,8 +154,8 @@ func printReasons(w io.Writer, reasons []event.Reason) {
 	}
 }
 
-// wrapped breaks text between words, with first before its first line and rest
-// before the others.
+// wrapped wraps text at textWidth. first is the prefix of the first line, rest that of the
+// others.
 func wrapped(first, rest, text string) string {
 	var b strings.Builder
 	b.WriteString(first)

@@ -76,13 +76,13 @@ func linkProblem(s *State, p Peer) string {
 		return "" // the member came back with a new disk, and the leader explains that
 	case p.Refusal.Code == wire.RefusedNotMe:
 		return "other_node_there"
-	case p.Refusal.Code.Passing() && p.For < reportDelay:
+	case p.Refusal.Code.Temporary() && p.For < reportDelay:
 		return "" // this should end soon without help
 	case p.Refusal.Code == wire.RefusedMoving && p.OwnRefusal:
 		return "peer_moving"
 	case p.Refusal.Code == wire.RefusedMoving:
 		return "peer_moving:self"
-	case p.Refusal.Code.Passing():
+	case p.Refusal.Code.Temporary():
 		return "peer_joining"
 	case p.OwnRefusal:
 		return "peer_refused"

@@ -16,9 +16,9 @@ func whyLink(s *State, p Peer, l cluster.Link) event.Reason {
 	return append(whyPeers(s), event.Reason{})[0]
 }
 
-// TestWhyPassing: a temporary refusal is not reported at first, and never with the advice to
+// TestTemporaryRefusal: a temporary refusal is not reported at first, and never with the advice to
 // remove the member.
-func TestWhyPassing(t *testing.T) {
+func TestTemporaryRefusal(t *testing.T) {
 	s := &State{}
 	s.Membership.Members = []cluster.Member{{ID: 2, Name: "n2", PeerAddr: "n2:1", Role: cluster.Learner}}
 	for _, c := range []struct {

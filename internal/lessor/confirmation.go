@@ -6,23 +6,23 @@ import "time"
 // All members use the same, whatever their election timeouts are.
 const DefaultGrace = time.Second
 
-// maxAge returns the age up to which a confirmation is recent. The rest of the grace
-// allows for clocks of different speed.
+// maxAge returns how long a leader may renew leases after a quorum has confirmed its
+// leadership. The rest of the grace period allows for clocks of different speed.
 func maxAge(grace time.Duration) time.Duration { return grace * 3 / 4 }
 
-// confirmation records that a quorum has confirmed the leadership in a term, in a round
-// that began no earlier than at the two times.
+// confirmation records when the leader of a term asked a quorum whether it still leads, by the
+// monotonic clock and by the wall clock.
 type confirmation struct {
 	term            uint64 // 0 if there was none
 	clock, wallTime time.Time
 }
 
-// confirmationNow returns the confirmation by a round that begins now.
+// confirmationNow returns the confirmation to record if a quorum that is asked now agrees.
 func (l *Lessor) confirmationNow(term uint64) confirmation {
 	return confirmation{term, l.clock(), l.wallClock()}
 }
 
-// confirm records that a round has succeeded.
+// confirm records that a quorum has confirmed the leadership.
 func (l *Lessor) confirm(c confirmation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

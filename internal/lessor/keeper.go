@@ -24,7 +24,7 @@ const (
 	maxRevoking     = 64   // at the same time
 )
 
-// Node is the member whose leases a [Keeper] keeps.
+// Node is the member on which a [Keeper] runs.
 type Node interface {
 	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
 	ReadIndex(ctx context.Context) (uint64, error)

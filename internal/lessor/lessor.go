@@ -205,7 +205,8 @@ func (l *Lessor) scheduleCheckpointLocked(e *lease) {
 	}
 }
 
-// readClockLocked advances now.
+// readClockLocked adds the time since its last call to l.now, at most maxStep, and returns
+// l.now.
 func (l *Lessor) readClockLocked() time.Duration {
 	at := l.clock()
 	l.now += min(max(at.Sub(l.clockAt), 0), maxStep)

@@ -31,7 +31,7 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 	if v.InOtherCluster(peer, r) {
 		n.call(func() { n.m.OtherClusterSeen(peer.Self, peer.ClusterID) })
 	}
-	if r != nil && r.Code != wire.RefusedSelf && !r.Code.Passing() {
+	if r != nil && r.Code != wire.RefusedSelf && !r.Code.Temporary() {
 		n.peerRefused(peer.Self.NodeID, peer.Self.Name, peer.Self.PeerAddr, r, false)
 	}
 	return r
@@ -55,7 +55,7 @@ func (x *handler) Unreachable(id cluster.NodeID) {
 // Refused implements transport.Handler.
 func (x *handler) Refused(id cluster.NodeID, addr string, r *wire.Refusal) {
 	n := (*Node)(x)
-	if r.Code.Passing() {
+	if r.Code.Temporary() {
 		return
 	}
 	n.peerRefused(id, r.From.Name, addr, r, true)

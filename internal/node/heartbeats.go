@@ -8,8 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// beat describes the heartbeats, or the responses to heartbeats, of one peer and term that are
-// kept.
+// beat records that a heartbeat, or a response to one, is kept for a peer and term.
 type beat struct {
 	from    cluster.NodeID
 	typ     raftpb.MessageType

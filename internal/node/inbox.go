@@ -35,8 +35,8 @@ type inbox struct {
 
 func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
 
-// put calls add to add inputs. It returns false, without calling add, if the event loop has
-// ended.
+// put calls add with the lock held, and wakes the event loop. It returns false, without
+// calling add, if the event loop has ended.
 func (b *inbox) put(add func(*inputs)) bool {
 	b.mu.Lock()
 	if b.closed {

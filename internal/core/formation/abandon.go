@@ -10,14 +10,14 @@ import (
 
 // Codes with which Abandon refuses. They are stable.
 const (
-	codeNothingHeld  = "nothing_accepted"
-	codeNoFounder    = "no_such_founder"
-	codeStillThere   = "still_answers"
-	codeNotAllNamed  = "not_all_named"
-	codeNobodyGone   = "nobody_gone"
-	codeAbandoned    = "abandoned"
-	codeBeingChecked = "being_asked"
-	codeClusterCame  = "cluster_exists"
+	codeNothingAccepted = "nothing_accepted"
+	codeNoFounder       = "no_such_founder"
+	codeStillThere      = "still_answers"
+	codeNotAllNamed     = "not_all_named"
+	codeNobodyGone      = "nobody_gone"
+	codeAbandoned       = "abandoned"
+	codeBeingChecked    = "being_asked"
+	codeClusterExists   = "cluster_exists"
 )
 
 // Abandon gives up the genesis that this node has accepted. The operator
@@ -51,7 +51,7 @@ func (f *Formation) Abandon(gone []string) error {
 	case f.genesisUnreadable():
 		return &wire.Nack{Code: codeMalformed, Reason: "this node can't read the genesis that it accepted; start the version of muster that wrote it"}
 	case f.accepted == nil:
-		return &wire.Nack{Code: codeNothingHeld, Reason: "this node has not accepted a genesis; run the command on the nodes that `muster why` names"}
+		return &wire.Nack{Code: codeNothingAccepted, Reason: "this node has not accepted a genesis; run the command on the nodes that `muster why` names"}
 	}
 	named, err := f.resolveNames(gone)
 	if err != nil {
@@ -132,7 +132,7 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		case isNamed && live != nil:
 			return &wire.Nack{Code: codeStillThere, Reason: fmt.Sprintf("%s (incarnation %s) still responds, so it is not gone", x.Name, x.Incarnation)}
 		case live != nil && live.inCluster(f.cfg.Cluster) && !f.accepted.Has(x.Incarnation):
-			return &wire.Nack{Code: codeClusterCame, Reason: fmt.Sprintf("%s (incarnation %s) is in cluster %s and was a founder in an earlier attempt, which may have founded that cluster; "+
+			return &wire.Nack{Code: codeClusterExists, Reason: fmt.Sprintf("%s (incarnation %s) is in cluster %s and was a founder in an earlier attempt, which may have founded that cluster; "+
 				"start this node with an empty data directory so that it joins", x.Name, x.Incarnation, live.hello.ClusterID)}
 		case !isNamed && live == nil:
 			return &wire.Nack{Code: codeNotAllNamed, Reason: fmt.Sprintf("%s (incarnation %s) doesn't respond either but was not named; start it, or name every founder that is gone for good", x.Name, x.Incarnation)}

@@ -63,7 +63,7 @@ func TestAbandonIsChecked(t *testing.T) {
 		{[]string{"c", "a"}, codeStillThere},
 		{[]string{"d"}, codeNoFounder},
 		{[]string{c, "c"}, ""},
-		{[]string{"c"}, codeNothingHeld},
+		{[]string{"c"}, codeNothingAccepted},
 	} {
 		if got := w.abandon("a", x.gone...); got != x.want {
 			t.Errorf("gone %q: %q, want %q", x.gone, got, x.want)
@@ -227,7 +227,7 @@ func TestAbandonNamesFoundersOfReplacedGenesis(t *testing.T) {
 	w.drain(w.at("b"))
 	w.run(20)
 	for _, gone := range [][]string{{"c"}, {"a", "c"}} {
-		if code := w.abandon("b", gone...); code != codeClusterCame && code != codeStillThere {
+		if code := w.abandon("b", gone...); code != codeClusterExists && code != codeStillThere {
 			t.Fatalf("%q while the moved founder responds: %q", gone, code)
 		}
 	}
@@ -242,7 +242,7 @@ func TestAbandonNamesFoundersOfReplacedGenesis(t *testing.T) {
 	}
 	w.run(300)
 	for _, h := range []string{"a", "b"} { // who holds it
-		if code := w.abandon(h, "a", "c"); code != "" && code != codeNothingHeld {
+		if code := w.abandon(h, "a", "c"); code != "" && code != codeNothingAccepted {
 			t.Fatalf("abandon the genesis: %q", code)
 		}
 	}

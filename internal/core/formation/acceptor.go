@@ -11,21 +11,21 @@ import (
 
 // Codes with which a node refuses to take part in founding. They are stable.
 const (
-	codeBallotLow = "ballot_low"
-	codeNotBlank  = "not_blank"
-	codeWrongDisk = "wrong_disk"
-	codeSeeds     = "seeds_differ"
-	codeExpect    = "expect_differs"
-	codeUnseen    = "founder_unseen"
-	codeTooMany   = "too_many_eligible"
-	codeHeld      = "accepted_elsewhere"
-	codeName      = "name_differs"
-	codeJoinOnly  = "join_only"
-	codeSingle    = "single"
-	codeCluster   = "sees_cluster"
-	codeMalformed = "malformed"
-	codeNotMine   = "not_accepted"
-	codePinned    = "pinned"
+	codeBallotLow         = "ballot_low"
+	codeNotBlank          = "not_blank"
+	codeWrongDisk         = "wrong_disk"
+	codeSeeds             = "seeds_differ"
+	codeExpect            = "expect_differs"
+	codeUnseen            = "founder_unseen"
+	codeTooMany           = "too_many_eligible"
+	codeAcceptedElsewhere = "accepted_elsewhere"
+	codeName              = "name_differs"
+	codeJoinOnly          = "join_only"
+	codeSingle            = "single"
+	codeCluster           = "sees_cluster"
+	codeMalformed         = "malformed"
+	codeNotAccepted       = "not_accepted"
+	codePinned            = "pinned"
 )
 
 // handlePrepare responds to Prepare. A promise is saved before the response is
@@ -163,7 +163,7 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 // node has accepted.
 func (f *Formation) handleCommit(r wire.Commit) wire.CommitReply {
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() || !bytes.Equal(r.Genesis, f.d.Genesis) {
-		return wire.CommitReply{Code: codeNotMine, Refused: "this node has not accepted that genesis"}
+		return wire.CommitReply{Code: codeNotAccepted, Refused: "this node has not accepted that genesis"}
 	}
 	f.becomeFounder(f.d.Genesis, nil)
 	return wire.CommitReply{}

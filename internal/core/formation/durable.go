@@ -5,7 +5,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Durable is the saved state of a node's founding or joining. The host stores
+// Durable is the saved state of a node's founding or joining. The caller stores
 // it as JSON in the data directory, next to the incarnation. The zero value is
 // the state of a blank node.
 type Durable struct {

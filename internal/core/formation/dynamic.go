@@ -193,7 +193,7 @@ func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 		return codePinned, f.reason(whyPeerPinned, &f.peers[k]).Text
 	}
 	if p := findAccepted(eligible); p != nil {
-		return codeHeld, fmt.Sprintf("%s has agreed to found a cluster with other nodes", p.describe())
+		return codeAcceptedElsewhere, fmt.Sprintf("%s has agreed to found a cluster with other nodes", p.describe())
 	}
 	if n := len(f.visible(eligible)); n >= 2*f.cfg.Expect {
 		return codeTooMany, fmt.Sprintf("%d nodes want to found a cluster of %d, which could lead to two clusters", n, f.cfg.Expect)

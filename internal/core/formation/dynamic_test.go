@@ -78,7 +78,7 @@ func TestRefusesDynamicFounding(t *testing.T) {
 		{"three more nodes", w.seeing("b", "c", "d", "e", "f"), same, codeTooMany},
 		{"a founder sees three more", hearsay, same, codeTooMany},
 		{"a founder is not visible", w.seeing("b", "d"), same, codeUnseen},
-		{"another node has accepted a genesis", show("d", accepted), same, codeHeld},
+		{"another node has accepted a genesis", show("d", accepted), same, codeAcceptedElsewhere},
 		{"a founder has accepted a genesis", show("c", accepted), same, ""},
 		{"a founder has accepted a genesis, and there are many nodes", full, same, ""},
 		{"another node expects more founders", show("d", func(h *wire.Hello) { h.Expect = 5 }), same, codeExpect},

@@ -35,8 +35,8 @@ type Formation struct {
 	joinInFlight bool              // a request to join is in flight
 	joinReply    *wire.JoinReply   // last response to a request to join, or nil
 
-	ticks    int // since New
-	reported string
+	ticks    int    // since New
+	reported string // identifies the reasons in the last Forming event
 	out      Effects
 }
 
@@ -154,7 +154,7 @@ func (f *Formation) HandleFailure(addr string, refusal *wire.Refusal, err string
 	f.proceed()
 }
 
-// HandleRequest handles a request from a peer that the host has accepted: it
+// HandleRequest handles a request from a peer that the caller has accepted: it
 // has a common protocol version and the same cluster name. The response is in
 // the next Effects, as a Reply with this ID.
 func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {

@@ -16,7 +16,7 @@
 //     change, and three become five. A cluster that was founded with two voters
 //     keeps them until there is a third member: one voter alone would be no safer.
 //   - It promotes a learner only if the learner has caught up (Raft thesis, section
-//     4.2.1) and has responded for a while, and if the voters of before are a
+//     4.2.1) and has responded for a while, and if the previous voters are a
 //     majority even if the new one fails at once. From one voter to three that is
 //     impossible, and there one of the two new voters may fail.
 //   - It never demotes the leader.

@@ -98,7 +98,7 @@ func sameReasons(a, b Why) bool {
 
 // apply adds a change to the forecast and makes it in the simulated cluster.
 func (x *simulation) apply(c Change, why Why) {
-	step := event.ForecastStep{Text: x.prefix + x.sentence(c), Why: []event.Reason{}, Promote: c.Promote, Demote: c.Demote, Remove: c.Remove, Lead: c.Lead}
+	step := event.ForecastStep{Text: x.prefix + x.describe(c), Why: []event.Reason{}, Promote: c.Promote, Demote: c.Demote, Remove: c.Remove, Lead: c.Lead}
 	for _, r := range why {
 		if r.Peer != 0 && c.affects(r.Peer) {
 			step.Why = append(step.Why, r)
@@ -120,6 +120,7 @@ func (x *simulation) apply(c Change, why Why) {
 	x.elect()
 }
 
+// elect chooses a new leader if the current one has failed or lost its vote.
 func (x *simulation) elect() {
 	m, ok := find(x.Members, x.Leader)
 	if x.Leader == 0 && !x.leaderless || ok && m.Active && m.Member.Role == cluster.Voter {

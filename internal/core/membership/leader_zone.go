@@ -9,6 +9,7 @@ import (
 // Raft sends it the rest first, and accepts no proposals meanwhile.
 const maxLeaderLag = 64
 
+// moveLeader transfers leadership to a voter in a more preferred zone, if one is ready.
 func (v *view) moveLeader() (Change, Why) {
 	ready := where(v.votersInBetterZones(), func(m MemberState) bool { return v.leadershipBlocker(m) == "" })
 	if len(ready) == 0 {
@@ -17,7 +18,7 @@ func (v *view) moveLeader() (Change, Why) {
 	best := slices.MinFunc(ready, func(a, b MemberState) int {
 		return cmp.Or(v.zoneRank(a)-v.zoneRank(b), cmp.Compare(b.Match, a.Match))
 	})
-	return Change{Lead: best.Member.ID}, v.each([]MemberState{best}, codeLeaderZone)
+	return Change{Lead: best.Member.ID}, v.reasons([]MemberState{best}, codeLeaderZone)
 }
 
 // votersInBetterZones returns the voters whose zone is preferred to the leader's,

@@ -9,12 +9,12 @@ import (
 // A node that lost its disk comes back with a new identity and the same name. The
 // old and the new member are a pair, and at most one of them is a voter.
 
-// replaces reports whether a is the new member of a pair and b the old one.
+// replaces reports whether a is the same node as b, with a new disk.
 func replaces(a, b MemberState) bool {
 	return a.Member.Replaces == b.Member.ID && a.Member.ID != b.Member.ID
 }
 
-// withinPair reports whether the vote goes from one member of a pair to the other.
+// withinPair reports whether the swap is between a wiped member and its replacement.
 func (s swap) withinPair() bool { return replaces(s.in, s.out) || replaces(s.out, s.in) }
 
 // blockedByPair reports whether the learner m can't become a voter because of the
@@ -34,13 +34,13 @@ func (v *view) substitutes(out MemberState) []MemberState {
 	})
 }
 
-// replacementReady reports whether the voter m is silent and the new member of its
-// pair can replace it.
+// replacementReady reports whether the voter m is silent, and the same node with a new disk is
+// ready to take its vote.
 func (v *view) replacementReady(m MemberState) bool {
 	return !m.Active && slices.ContainsFunc(v.substitutes(m), func(s MemberState) bool { return replaces(s, m) })
 }
 
-// replacementOf returns the new member of m's pair, if it is active.
+// replacementOf returns the active member that replaces m after m has lost its disk.
 func (v *view) replacementOf(m MemberState) (MemberState, bool) {
 	return first(v.Members, func(o MemberState) bool { return o.Active && replaces(o, m) })
 }
@@ -60,5 +60,5 @@ func (v *view) removeReplaced() (Change, Why) {
 		_, ok := v.replacementOf(m)
 		return ok && !m.Active
 	})
-	return Change{Remove: ids(gone)}, v.each(gone, codeBurying)
+	return Change{Remove: ids(gone)}, v.reasons(gone, codeRemovingWiped)
 }

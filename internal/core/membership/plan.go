@@ -46,9 +46,9 @@ func Plan(s State, p Policy) (Change, Why) {
 	}
 	c, why := v.nextChange()
 	if v.Paused != "" {
-		return Change{}, append(v.pausing(c), v.rest(c)...).sorted()
+		return Change{}, append(v.whyPaused(c), v.whyUnchanged(c)...).sorted()
 	}
-	return c, append(why, v.rest(c)...).sorted()
+	return c, append(why, v.whyUnchanged(c)...).sorted()
 }
 
 // blocker returns the reason why no change at all is possible now, or nil.
@@ -64,7 +64,7 @@ func (v *view) blocker() *event.Reason {
 	return nil
 }
 
-// blocked returns the reason under key why no change can be made.
+// blocked returns the reason with the given key, about the whole cluster.
 func (v *view) blocked(key string) *event.Reason {
 	r := diagnose.Reason(key, v.facts()...)
 	return &r
@@ -83,9 +83,9 @@ func (v *view) nextChange() (Change, Why) {
 	return Change{}, nil
 }
 
-// pausing returns the reasons to show while changes are paused. c is the change
+// whyPaused returns the reasons to show while changes are paused. c is the change
 // that would be made otherwise.
-func (v *view) pausing(c Change) Why {
+func (v *view) whyPaused(c Change) Why {
 	why := Why{*v.blocked(codePaused)}
 	for _, part := range []struct {
 		ids []cluster.NodeID
@@ -98,4 +98,11 @@ func (v *view) pausing(c Change) Why {
 		}
 	}
 	return why
+}
+
+func (c Change) sorted() Change {
+	for _, list := range [][]cluster.NodeID{c.Promote, c.Demote, c.Remove} {
+		slices.Sort(list)
+	}
+	return c
 }

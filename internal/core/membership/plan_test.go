@@ -54,7 +54,7 @@ func TestPlanIsSafe(t *testing.T) {
 			s = apply(s, c)
 		}
 	}
-	for _, code := range []string{codePromoting, codeDemoting, codeDropping, codeReplacing, codeSwapping, codeSpreading, codeBurying, codeCleaning,
+	for _, code := range []string{codePromoting, codeDemoting, codeDemotingDead, codeReplacing, codeSwapping, codeSpreading, codeRemovingWiped, codeRemovingDead,
 		codeExpired, codeLeaderZone, codeKeptForFloor, codeZoneHalf, codeSpreadQuorum, codeReplacesLiving, codeRemovalWaits, codeLeaderZoneWaits, codeLeaderZoneEmpty} {
 		if kinds[code] == 0 {
 			t.Errorf("%s never came: the test tries too little", code)

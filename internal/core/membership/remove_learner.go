@@ -1,10 +1,12 @@
 package membership
 
+// removeUnseen removes learners that have not responded since they were added, once
+// join-expiry has passed.
 func (v *view) removeUnseen() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
 		return m.Unseen && !m.Active && v.policy.LearnerExpiryTicks > 0 && m.SilentTicks >= v.policy.LearnerExpiryTicks
 	})
-	return Change{Remove: ids(gone)}, v.each(gone, codeExpired)
+	return Change{Remove: ids(gone)}, v.reasons(gone, codeExpired)
 }
 
 // removeDead removes learners that have been silent for too long, if there are
@@ -20,7 +22,7 @@ func (v *view) removeDead() (Change, Why) {
 			gone = append(gone, m)
 		}
 	}
-	return Change{Remove: ids(gone)}, v.each(gone, codeCleaning)
+	return Change{Remove: ids(gone)}, v.reasons(gone, codeRemovingDead)
 }
 
 func (v *view) silentTooLong(m MemberState) bool {

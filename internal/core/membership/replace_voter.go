@@ -27,7 +27,7 @@ func (v *view) replaceVoters() (Change, Why) {
 		used = append(used, best.out, best.in)
 		c.Promote = append(c.Promote, best.in.Member.ID)
 		c.Demote = append(c.Demote, best.out.Member.ID)
-		why = append(why, v.replacing(best)...)
+		why = append(why, v.whySwap(best)...)
 	}
 	return c, why
 }
@@ -63,11 +63,11 @@ func (v *view) demoteDead() (Change, Why) {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickDemoted(dead, v.Leader, n)
-	return Change{Demote: ids(chosen)}, v.each(chosen, codeDropping)
+	return Change{Demote: ids(chosen)}, v.reasons(chosen, codeDemotingDead)
 }
 
-// replacing returns the reasons for a swap.
-func (v *view) replacing(s swap) Why {
+// whySwap returns the reasons for a swap.
+func (v *view) whySwap(s swap) Why {
 	code := codeReplacing
 	if replaces(s.in, s.out) {
 		code = codeSwapping

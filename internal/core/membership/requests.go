@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// PlanPromote returns the change that follows if somebody asks for the learner's
-// promotion by name. It is the change that [Plan] would return if nobody had asked
-// to keep the learner one. If the learner could vote but there are enough voters, it
+// PlanPromote returns the change for an operator's request to promote a learner. It
+// is the change that [Plan] would return if the member had not been announced as a
+// learner. If the learner could vote but there are enough voters, it
 // returns neither a change nor a reason: the learner is on standby from then on, and
 // is promoted when the policy wants one more voter. If the promotion is refused,
 // PlanPromote returns the reason and an empty change.
@@ -42,7 +42,7 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	}
 	code := v.promotionBlocker(m)
 	if code == "" {
-		if code = v.learning(m, Change{}); code != codeQuorum && code != codeReplacesLiving {
+		if code = v.learnerCode(m, Change{}); code != codeQuorum && code != codeReplacesLiving {
 			return Change{}, nil
 		}
 	}

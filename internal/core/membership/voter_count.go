@@ -8,7 +8,7 @@ func (v *view) promoteMissing() (Change, Why) {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickPromoted(v.standbys, n)
-	return Change{Promote: ids(chosen)}, v.each(chosen, codePromoting)
+	return Change{Promote: ids(chosen)}, v.reasons(chosen, codePromoting)
 }
 
 // promotionStep returns how many learners to promote at once, so that the number
@@ -23,5 +23,5 @@ func (v *view) demoteSurplus() (Change, Why) {
 	}
 	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd
 	chosen := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, len(v.voters)-left)
-	return Change{Demote: ids(chosen)}, v.each(chosen, codeDemoting)
+	return Change{Demote: ids(chosen)}, v.reasons(chosen, codeDemoting)
 }

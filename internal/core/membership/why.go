@@ -2,7 +2,6 @@ package membership
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// Codes of reasons; stable.
+// Codes of reasons. They are stable.
 const (
 	codeNoLeader    = "no_leader"
 	codePending     = "change_pending"
@@ -37,7 +36,7 @@ const (
 	// Why a learner that is gone is not removed.
 	codeRemovalWaits = "removal_waits"
 
-	// Why a voter is one, or is no help.
+	// Problems of voters.
 	codeSilentVoter  = "voter_silent"
 	codeStalledVoter = "voter_stalled"
 	codeWiped        = "voter_wiped"
@@ -45,24 +44,24 @@ const (
 	codeKeptForFloor = "kept_for_floor"
 	codeZoneHalf     = "zone_has_half"
 
-	// Why another doesn't lead.
+	// Why the leader is not in a preferred zone.
 	codeLeaderZoneWaits = "leader_zone_waits"
 	codeLeaderZoneEmpty = "leader_zone_empty"
 
-	// Why this change.
-	codePromoting  = "promoting"
-	codeDemoting   = "demoting"
-	codeDropping   = "demoting_dead"
-	codeReplacing  = "replacing_dead"
-	codeSwapping   = "swapping_wiped"
-	codeSpreading  = "spreading_zones"
-	codeBurying    = "removing_wiped"
-	codeCleaning   = "removing_dead"
-	codeExpired    = "learner_expired"
-	codeLeaderZone = "leader_zone"
-	codeAskedFor   = "asked_for"
+	// Why a change is made.
+	codePromoting     = "promoting"
+	codeDemoting      = "demoting"
+	codeDemotingDead  = "demoting_dead"
+	codeReplacing     = "replacing_dead"
+	codeSwapping      = "swapping_wiped"
+	codeSpreading     = "spreading_zones"
+	codeRemovingWiped = "removing_wiped"
+	codeRemovingDead  = "removing_dead"
+	codeExpired       = "learner_expired"
+	codeLeaderZone    = "leader_zone"
+	codeAskedFor      = "asked_for"
 
-	// Why what is asked for is refused.
+	// Why a requested change is refused.
 	codeUnknown    = "unknown_member"
 	codeRemoved    = "already_removed"
 	codeLastVoter  = "last_voter"
@@ -73,19 +72,19 @@ const (
 	codeIsLeader   = "is_leader"
 )
 
-// rest gives the reasons of the members that c leaves as they are and that are
-// not what they should be.
-func (v *view) rest(c Change) Why {
+// whyUnchanged returns the reasons about members that the change c doesn't affect: why each
+// learner is not promoted, and which voters have a problem.
+func (v *view) whyUnchanged(c Change) Why {
 	var why Why
 	for _, m := range v.learners {
 		if !c.affects(m.Member.ID) {
-			why = append(why, v.reason(m, v.learning(m, c)))
+			why = append(why, v.reason(m, v.learnerCode(m, c)))
 		}
 	}
-	surplus := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, v.excess())
+	surplus := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, v.keptForMinimum())
 	for _, m := range v.voters {
 		_, extra := find(surplus, m.Member.ID)
-		switch code := v.voting(m); {
+		switch code := v.voterCode(m); {
 		case c.affects(m.Member.ID):
 		case code != "":
 			why = append(why, v.reason(m, code))
@@ -94,32 +93,32 @@ func (v *view) rest(c Change) Why {
 		}
 	}
 	if c.Empty() {
-		why = append(append(why, v.lopsided()...), v.leading()...)
+		why = append(append(why, v.whyZoneHasHalf()...), v.whyLeaderZone()...)
 	}
 	return why
 }
 
-// learning is why a learner is one, and stays one beside the change c.
-func (v *view) learning(m MemberState, c Change) string {
-	short, bound := len(v.voters) < v.target, blockedByPair(v.Members, m, 0)
-	unready, held := v.promotionBlocker(m), m.Member.Wanted == cluster.Learner
-	_, rival := v.activePartner(m)
+// learnerCode returns the code of the reason why m is still a learner after the change c.
+func (v *view) learnerCode(m MemberState, c Change) string {
+	tooFew, paired := len(v.voters) < v.target, blockedByPair(v.Members, m, 0)
+	unready, keptLearner := v.promotionBlocker(m), m.Member.Wanted == cluster.Learner
+	_, partnerActive := v.activePartner(m)
 	switch {
-	case rival:
+	case partnerActive:
 		return codeReplacesLiving
 	case v.silentTooLong(m):
 		return codeRemovalWaits
 	case !m.Active:
 		return codeNotActive
-	case unready == codeAnnounced, held && !short && !bound:
+	case unready == codeAnnounced, keptLearner && !tooFew && !paired:
 		return codeAnnounced
-	case unready != "" && (short || bound || len(v.dead()) > len(c.Demote)):
+	case unready != "" && (tooFew || paired || len(v.dead()) > len(c.Demote)):
 		return unready
-	case bound, short && !c.Empty() && v.target-len(v.voters) > len(c.Promote):
+	case paired, tooFew && !c.Empty() && v.target-len(v.voters) > len(c.Promote):
 		return codeNext
-	case short && c.Empty() && !keepsQuorum(v.voters, v.promotionStep()):
+	case tooFew && c.Empty() && !keepsQuorum(v.voters, v.promotionStep()):
 		return codeQuorum
-	case short && c.Empty():
+	case tooFew && c.Empty():
 		return codeNeedsPair
 	case len(v.voters) < 3 && v.policy.TargetVoters >= 3 && v.target < 3:
 		return codeNeedsMember
@@ -129,8 +128,8 @@ func (v *view) learning(m MemberState, c Change) string {
 	return codeStandby
 }
 
-// voting is what is the matter with a voter, or "".
-func (v *view) voting(m MemberState) string {
+// voterCode returns the code of the problem that the voter m has, or "".
+func (v *view) voterCode(m MemberState) string {
 	_, wiped := v.replacementOf(m)
 	switch {
 	case m.Active && !m.Stalled:
@@ -147,16 +146,17 @@ func (v *view) voting(m MemberState) string {
 	return codeSilentVoter
 }
 
-// excess is how many voters there are above the target that only the floor keeps.
-func (v *view) excess() int {
+// keptForMinimum returns how many voters above the target are kept only because of the minimum
+// number of voters.
+func (v *view) keptForMinimum() int {
 	if v.minVoters <= v.target || len(v.voters) <= 2 {
 		return 0
 	}
 	return max(0, len(v.voters)-v.target)
 }
 
-// lopsided warns of a zone whose failure would stop the cluster.
-func (v *view) lopsided() Why {
+// whyZoneHasHalf returns a reason if the failure of one zone would stop the cluster.
+func (v *view) whyZoneHasHalf() Why {
 	z, n := v.zoneWithHalf()
 	if z == "" {
 		return nil
@@ -164,8 +164,8 @@ func (v *view) lopsided() Why {
 	return Why{diagnose.Reason(codeZoneHalf, "zone", "zone "+z, "count", n, "voters", len(v.voters))}
 }
 
-// leading is why no member of a better zone leads.
-func (v *view) leading() Why {
+// whyLeaderZone returns the reasons why the leader is not in the most preferred zone.
+func (v *view) whyLeaderZone() Why {
 	var why Why
 	better := v.votersInBetterZones()
 	for _, m := range better {
@@ -179,19 +179,13 @@ func (v *view) leading() Why {
 	return why
 }
 
-func (v *view) each(ms []MemberState, code string) Why {
+// reasons returns a reason with the given code for each member.
+func (v *view) reasons(ms []MemberState, code string) Why {
 	var why Why
 	for _, m := range ms {
 		why = append(why, v.reason(m, code))
 	}
 	return why
-}
-
-func (c Change) sorted() Change {
-	for _, list := range [][]cluster.NodeID{c.Promote, c.Demote, c.Remove} {
-		slices.Sort(list)
-	}
-	return c
 }
 
 // reason returns the reason with the given code for member m.
@@ -241,7 +235,7 @@ func (v *view) facts() []any {
 	}
 }
 
-// refuse returns the reason under key why a requested change of member m is refused.
+// refuse returns an empty change and the reason with the given key, about member m.
 func (v *view) refuse(m MemberState, key string, facts ...any) (Change, *event.Reason) {
 	r := v.about(m, key, facts...)
 	return Change{}, &r
@@ -260,7 +254,7 @@ func (v *view) neededFor(m MemberState) diagnose.Part {
 	return "needed:later"
 }
 
-// substitute returns whether a learner takes the place of a silent voter.
+// substitute returns the phrase that says whether a learner will replace the silent voter m.
 func (v *view) substitute(m MemberState) diagnose.Part {
 	switch {
 	case len(v.substitutes(m)) == 0:
@@ -271,8 +265,8 @@ func (v *view) substitute(m MemberState) diagnose.Part {
 	return "substitute:later"
 }
 
-// votersToStart returns what to do about voters that don't respond, and their
-// names: those that are down, or else those whose disks are stalled or replaced.
+// votersToStart returns the advice about voters that don't respond, and the voters that it
+// names. Voters that are down come first, then those with stalled disks, then wiped ones.
 func (v *view) votersToStart() (diagnose.Part, []string) {
 	names := map[diagnose.Part][]string{}
 	for _, m := range v.voters {

@@ -215,8 +215,8 @@ func (r *Replica) refusal(why *event.Reason) *wire.ChangeReply {
 }
 
 // demoteFirst returns the first half of a removal of voters. They first become
-// learners, which still respond and vote if they don't know better. They are removed
-// when the new configuration is known to work. The reason is that raft v3 uses a
+// learners, which still respond and vote until they hear of the change. They are
+// removed when the new configuration is known to work. The reason is that raft v3 uses a
 // configuration when it is applied, not when it is appended: members that don't know
 // yet that it is committed may need the votes of the members that it leaves out.
 func demoteFirst(p membership.Change) membership.Change {

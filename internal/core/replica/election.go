@@ -111,7 +111,7 @@ func (r *Replica) Election() cluster.Election {
 	return out
 }
 
-// votes measures the writes that contain a vote of this member.
+// votes tracks the log writes that store a vote of this member; see votesPending.
 type votes struct {
 	writing int    // unfinished writes
 	until   uint64 // tick until which the votes of other members are expected

@@ -30,9 +30,9 @@ const (
 	// joinQueueTimeouts is the number of election timeouts after which a node that
 	// doesn't repeat its request is dropped.
 	joinQueueTimeouts = 10
-	// showUpTimeouts is the number of election timeouts after which a new learner that
+	// newcomerTimeouts is the number of election timeouts after which a new learner that
 	// doesn't respond no longer counts as catching up.
-	showUpTimeouts = 5
+	newcomerTimeouts = 5
 )
 
 // EnqueueJoin returns nil if a node that wants to join may be added now. Otherwise the
@@ -90,7 +90,7 @@ func (r *Replica) countNewcomers() int {
 		if p == nil && !unseen || p != nil && p.caughtUp {
 			continue // without a message so far, a learner of an earlier leader is probably down
 		}
-		if ticks <= showUpTimeouts*r.cfg.ElectionTicks {
+		if ticks <= newcomerTimeouts*r.cfg.ElectionTicks {
 			n++
 		}
 	}

@@ -74,7 +74,7 @@ func TestNewcomersTakeTurns(t *testing.T) {
 		t.Fatalf("why: %v", why)
 	}
 	// None that was added shows up: they don't keep the others waiting for ever.
-	for range showUpTimeouts*r.cfg.ElectionTicks + 1 {
+	for range newcomerTimeouts*r.cfg.ElectionTicks + 1 {
 		r.tick++
 		turn(8)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
+// updateLeader records the new term, role and leader in rd, and reacts to their changes.
 func (r *Replica) updateLeader(rd raft.Ready) {
 	if n := len(rd.Entries); n > 0 {
 		r.last = rd.Entries[n-1].GetIndex()
@@ -74,9 +75,9 @@ func (r *Replica) leads() bool {
 	return r.termStart > 0 && r.basic.GetCommit() >= r.termStart
 }
 
-// CampaignAtStart saves a cluster its first election timeout. The only voter campaigns
-// at once, and so does the first founder of a cluster that has nothing in its log yet.
-// Nobody can be the leader then, so no leader is disturbed.
+// CampaignAtStart starts an election without waiting for the election timeout, if this member
+// is the only voter, or the first founder of a cluster with an empty log. There can be no
+// leader to disturb then.
 func (r *Replica) CampaignAtStart() {
 	voters := r.membership.Voters()
 	first := len(voters) > 0 && voters[0] == r.cfg.Self.ID

@@ -65,7 +65,8 @@ func (r *Replica) Forecast(suppose string) (event.Forecast, error) {
 // earlier terms yet.
 var ErrNotLeader = errors.New("this member does not lead")
 
-// plannerState returns the state for a requested change that is about to be proposed.
+// plannerState is like clusterState, but the queued changes don't count as pending. It is for
+// planning the first of them.
 func (r *Replica) plannerState() membership.State {
 	state := r.clusterState()
 	state.Pending = false

@@ -54,7 +54,7 @@ func (r *Replica) ready(rd raft.Ready) {
 		case m.GetTo() == raft.LocalApplyThread:
 			r.applies++
 			r.out.Apply = append(r.out.Apply, Apply{Entries: m.GetEntries(), self: m.GetResponses()})
-		case m.GetType() == raftpb.MsgPreVote && r.reluctant():
+		case m.GetType() == raftpb.MsgPreVote && r.delaysCampaign():
 			// Not sent. Raft tries again after an election timeout if there is no leader.
 		case m.GetType() == raftpb.MsgVote:
 			votes.raft(m)

@@ -40,7 +40,7 @@ func (r *Replica) adopt(s *raftpb.Snapshot) error {
 // SnapshotPending reports whether a MsgSnap waits until the applier is idle; see Step.
 func (r *Replica) SnapshotPending() bool { return r.heldSnapshot != nil }
 
-// SnapshotSent reports whether a snapshot of Effects.Snapshots reached its receiver. It
+// SnapshotSent tells raft whether a snapshot of Effects.Snapshots reached its receiver. It
 // must be called for each of them, or raft never sends anything to that member again.
 func (r *Replica) SnapshotSent(to cluster.NodeID, ok bool) {
 	status := raft.SnapshotFinish

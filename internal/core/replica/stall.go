@@ -37,7 +37,7 @@ func StallLimit(electionTimeout time.Duration) time.Duration {
 	return max(electionTimeout, time.Second)
 }
 
-// All limits below are multiples of [StallLimit], except reluctantTimeouts.
+// All limits below are multiples of [StallLimit], except campaignDelayTimeouts.
 const (
 	// applyLimits is how long an apply may take. A state machine may have much to do
 	// for one command.
@@ -51,9 +51,9 @@ const (
 	// recoveryLimits is how long all writes must have been quick before a disk that has
 	// stalled counts as working again.
 	recoveryLimits = 5
-	// reluctantTimeouts is the number of election timeouts for which a member with a
+	// campaignDelayTimeouts is the number of election timeouts for which a member with a
 	// stalled disk lets others campaign first.
-	reluctantTimeouts = 4
+	campaignDelayTimeouts = 4
 )
 
 // stallWatch measures the jobs of one worker, which does them in order.
@@ -165,7 +165,7 @@ func (r *Replica) watchWorkers() {
 	}
 	switch {
 	case r.termStart > 0:
-		r.leaveIfStalled()
+		r.transferIfStalled()
 	case r.basic.Lead != raft.None && (w.log.stalled || w.apply.stalled):
 		r.sends.to(cluster.NodeID(r.basic.Lead)).Stall = &wire.Stall{
 			Log:   uint64(r.millis(w.log.ticks(r.tick))),
@@ -174,10 +174,10 @@ func (r *Replica) watchWorkers() {
 	}
 }
 
-// leaveIfStalled transfers leadership to a voter that works, if this leader's log writer
+// transferIfStalled transfers leadership to a voter that works, if this leader's log writer
 // or applier hangs. If that voter doesn't take over within an election timeout, the
 // next one is asked.
-func (r *Replica) leaveIfStalled() {
+func (r *Replica) transferIfStalled() {
 	w := &r.workers
 	// If a command takes all members that long, their reports arrive within one more
 	// limit, and then no other member is considered.
@@ -237,12 +237,12 @@ func (r *Replica) CutOff() bool {
 	return r.termStart == 0 && log.busy(r.tick) >= followLimits*log.limit
 }
 
-// reluctant reports whether this member lets others campaign first, because of its
+// delaysCampaign reports whether this member lets others campaign first, because of its
 // disk. It could store its own vote only slowly, and would soon transfer leadership.
-func (r *Replica) reluctant() bool {
+func (r *Replica) delaysCampaign() bool {
 	log := &r.workers.log
 	return log.hangs(r.tick) ||
-		log.stalled && (r.basic.Lead != raft.None || r.tick-r.election.since < reluctantTimeouts*uint64(r.cfg.ElectionTicks))
+		log.stalled && (r.basic.Lead != raft.None || r.tick-r.election.since < campaignDelayTimeouts*uint64(r.cfg.ElectionTicks))
 }
 
 // refusesLeadership reports whether m asks this member to take over leadership while

@@ -99,7 +99,8 @@ func (m *Memory) Down(host string) {
 	m.reachabilityChangedLocked()
 }
 
-// Up ends Down. Listeners of the host that were not closed accept connections again.
+// Up brings a host back after Down. Its listeners that were not closed accept connections
+// again.
 func (m *Memory) Up(host string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -32,7 +32,7 @@ type peer struct {
 	connectNow chan struct{} // capacity 1: end the pause, or use the new address
 	traffic    traffic
 
-	dialling  chan struct{} // capacity 1: a lock for questions that can be given up
+	dialling  chan struct{} // capacity 1: guards questions; a channel, so that waiting for it can be canceled
 	questions *questionConn // nil: not connected yet
 
 	mu        sync.Mutex

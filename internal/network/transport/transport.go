@@ -220,7 +220,7 @@ func (t *Transport) SetPeers(peers map[cluster.NodeID]string) {
 	}
 }
 
-// peer returns nil if the node is not in the set of peers.
+// peer returns the peer with the given ID, or nil.
 func (t *Transport) peer(id cluster.NodeID) *peer {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -58,7 +58,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// sleep returns false if ctx ends before d has passed.
+// sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -18,7 +18,7 @@ type Request struct {
 	Reach   *Reach   `json:"reach,omitempty"`
 }
 
-// Response is the answer to a [Request]. The field of the same name is set, or Nack.
+// Response is the response to a [Request]. The field of the same name is set, or Nack.
 type Response struct {
 	Probe   *ProbeReply  `json:"probe,omitempty"`
 	Promise *Promise     `json:"promise,omitempty"`
@@ -42,7 +42,7 @@ func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 // Probe asks a node which other nodes it knows.
 type Probe struct{}
 
-// ProbeReply is the answer to [Probe].
+// ProbeReply is the response to [Probe].
 type ProbeReply struct {
 	Known   []string `json:"known,omitempty"`   // peer addresses, sorted
 	Genesis []byte   `json:"genesis,omitempty"` // the genesis record, if the node is a founder
@@ -59,7 +59,7 @@ type Ballot struct {
 	Node    cluster.Incarnation `json:"node"`
 }
 
-// IsZero reports whether b is no ballot.
+// IsZero reports whether b is the zero Ballot.
 func (b Ballot) IsZero() bool { return b == Ballot{} }
 
 // Compare returns -1, 0 or 1, like [cmp.Compare].
@@ -76,7 +76,7 @@ type Prepare struct {
 	Expect   int                 `json:"expect,omitempty"` // number of founders that the proposer expects; 0: all seeds
 }
 
-// Promise is the answer to [Prepare]. The node has durably promised to refuse lower ballots.
+// Promise is the response to [Prepare]. The node has durably promised to refuse lower ballots.
 type Promise struct {
 	Ballot   Ballot `json:"ballot"`            // the ballot promised
 	Accepted Ballot `json:"accepted"`          // of the genesis record that it accepted before; zero: none
@@ -92,7 +92,7 @@ type Accept struct {
 	Genesis []byte              `json:"genesis"`
 }
 
-// AcceptReply is the answer to [Accept]. The acceptance is durable.
+// AcceptReply is the response to [Accept]. The acceptance is durable.
 type AcceptReply struct {
 	Ballot  Ballot `json:"ballot"`
 	Refused string `json:"refused,omitempty"`
@@ -104,7 +104,7 @@ type Commit struct {
 	Genesis []byte `json:"genesis"`
 }
 
-// CommitReply is the answer to [Commit]. The result is durable.
+// CommitReply is the response to [Commit]. The result is durable.
 type CommitReply struct {
 	Refused string `json:"refused,omitempty"`
 	Code    string `json:"code,omitempty"`
@@ -126,7 +126,7 @@ const (
 	JoinRefused JoinStatus = "refused" // the node can't join; Reason says why
 )
 
-// JoinReply is the leader's answer to [Join].
+// JoinReply is the leader's response to [Join].
 type JoinReply struct {
 	Status     JoinStatus          `json:"status"`
 	Code       string              `json:"code,omitempty"` // reason for pending or refused
@@ -158,7 +158,7 @@ const (
 	OpReaddress ChangeOp = "readdress" // set the addresses of a member or an announcement to Announced.PeerURLs
 	OpWant      ChangeOp = "want"      // set the role that a member should have to Member.Wanted
 
-	// OpVote asks the leader to promote a learner, or to let the roster do so.
+	// OpVote asks the leader to promote a learner, or to leave that to the policy.
 	OpVote ChangeOp = "vote"
 
 	// OpStandDown asks the leader to replace a voter that is about to stop, if another member
@@ -199,7 +199,7 @@ const (
 	ChangePending ChangeStatus = "pending" // not decided yet: ask again with the same request ID
 )
 
-// ChangeReply is the answer to [Change].
+// ChangeReply is the response to [Change].
 type ChangeReply struct {
 	Status ChangeStatus   `json:"status"`
 	Index  uint64         `json:"index,omitempty"`

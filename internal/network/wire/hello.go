@@ -69,7 +69,8 @@ type Hello struct {
 	Token []byte            `json:"token,omitempty"` // see Proof
 }
 
-// Run returns the current run of the sender.
+// Run identifies the time from one start of a node to its end. Members compare runs to detect
+// a disk that was copied or restored from a backup.
 func (h *Hello) Run() Run {
 	r := Run{Epoch: h.Epoch}
 	if len(h.Boots) > 0 {
@@ -130,9 +131,9 @@ const (
 	RefusedTLSFiles       RefusalCode = "tls_files"               // the files of this node can't be used
 )
 
-// Passing reports whether the refusal is expected to end soon by itself, because one side
+// Temporary reports whether the refusal is expected to end soon by itself, because one side
 // has not heard yet that a node was added or has moved.
-func (c RefusalCode) Passing() bool { return c == RefusedNotMember || c == RefusedMoving }
+func (c RefusalCode) Temporary() bool { return c == RefusedNotMember || c == RefusedMoving }
 
 // TLS reports whether the connection failed because of TLS.
 func (c RefusalCode) TLS() bool { return strings.HasPrefix(string(c), "tls_") }

@@ -24,7 +24,7 @@ type ApplyJob struct {
 	Restored   func() // called when Restore is done
 }
 
-// Start says where an applier begins.
+// Start holds the log indexes at which an applier begins.
 type Start struct {
 	Opened  uint64 // the state machine contains the entries up to this index, which are skipped
 	Through uint64 // the newest snapshot contains the entries up to this index, which the applier doesn't get

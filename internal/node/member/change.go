@@ -44,7 +44,8 @@ func (m *Member) change(c wire.Change, reply func(wire.ChangeReply)) {
 	m.rep.Change(m.token, c)
 }
 
-// Forecast calls [replica.Replica.Forecast].
+// Forecast returns the membership changes that this leader plans; see
+// [replica.Replica.Forecast].
 func (m *Member) Forecast(suppose string) (event.Forecast, error) {
 	if !m.InCluster() {
 		return event.Forecast{}, replica.ErrNotLeader
@@ -52,7 +53,8 @@ func (m *Member) Forecast(suppose string) (event.Forecast, error) {
 	return m.rep.Forecast(suppose)
 }
 
-// StandDown calls [replica.Replica.StandDown]. The node must be InCluster.
+// StandDown returns the steps that give this leader's vote to a learner; see
+// [replica.Replica.StandDown]. The node must be InCluster.
 func (m *Member) StandDown() []wire.Step { return m.rep.StandDown() }
 
 // TransferLeadership begins a transfer of leadership to the voter to, or to the one with the

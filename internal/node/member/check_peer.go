@@ -113,10 +113,12 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedNewGeneration {
 		return true
 	}
-	return (refusal == nil || refusal.Code.Passing()) && (v.newAddress(peer) || v.newRun(peer))
+	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer))
 }
 
-// PeerConnected records the address and the run of a peer.
+// PeerConnected handles the Hello of a peer that has moved or restarted. It records the peer's
+// address and its [wire.Run], by which an old copy of the peer's disk is recognised later. If
+// the cluster was re-formed without this node, it stops the node.
 func (m *Member) PeerConnected(peer wire.Hello) {
 	if m.formation != nil && m.view.newAddress(peer) {
 		m.formation.PeerConnected(peer)

@@ -69,8 +69,8 @@ func (m *Member) callForFormation(c formation.Call) {
 	})
 }
 
-// askFormation responds to a peer's request about founding a cluster.
-func (m *Member) askFormation(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
+// handleFormation responds to a peer's request about founding a cluster.
+func (m *Member) handleFormation(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
 	if m.formation == nil {
 		reply(formation.RespondAsMember(m.state.Durable, m.membership(), req))
 		return

@@ -25,7 +25,7 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	case req.Change != nil:
 		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
 	default:
-		m.askFormation(peer, req, reply)
+		m.handleFormation(peer, req, reply)
 	}
 }
 

@@ -103,8 +103,8 @@ func (m *Member) Close() {
 	m.snapshots.received.set(nil, nil)
 }
 
-// InCluster reports whether the node is a member of a cluster. The methods that say so
-// may be called only then.
+// InCluster reports whether the node is a member of a cluster. Some methods require that, as
+// their comments say.
 func (m *Member) InCluster() bool { return m.rep != nil }
 
 // Indexes returns the applied index and the commit index.

@@ -30,7 +30,8 @@ type peerRun struct {
 	copiedBoot string // a run that began while an earlier one was still running, so on a copy of the disk
 }
 
-// runsByID is never modified, because Views share it. It is replaced by a modified copy.
+// runsByID holds the last known run of each member. Views share it, so it is copied instead of
+// modified.
 type runsByID map[cluster.NodeID]peerRun
 
 func (a runsByID) with(id cluster.NodeID, r peerRun) runsByID {
@@ -55,9 +56,9 @@ func newRuns(runs map[cluster.NodeID]wire.Run) runsByID {
 	return out
 }
 
-// checkRun compares the peer's run with the last one that was accepted. A node whose disk was
-// put back to an older state has forgotten its votes and the entries that it has
-// acknowledged, and a copy of a disk may vote a second time. Such a node must not take part.
+// checkRun returns a refusal if the peer has restarted from an old state or a copy of its
+// disk, or from an address that is not checked yet. An old disk has forgotten votes and
+// acknowledged entries, and a copy may vote a second time.
 func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	id := peer.Self.NodeID
 	last, known := v.known[id]
@@ -126,8 +127,8 @@ func (m *Member) saveRuns() {
 	})
 }
 
-// adoptRuns saves the runs that the leader knows, when this node has joined. If that fails,
-// it ends the member and returns false.
+// adoptRuns saves the last start of each member as the leader knows it, when this node has
+// joined. If that fails, it ends the member and returns false.
 func (m *Member) adoptRuns(runs map[cluster.NodeID]wire.Run) bool {
 	runs = maps.Clone(runs)
 	delete(runs, m.cfg.Self.NodeID)

@@ -21,7 +21,7 @@ type snapshots struct {
 	installing bool         // raft installs the received one
 
 	taking      bool
-	began       uint64 // tick at which that began
+	began       uint64 // tick at which taking was set
 	err         error  // why the last one could not be taken
 	retryAt     uint64 // no attempt before this tick
 	loggedBytes int64  // size of the entries logged since the last snapshot

@@ -73,8 +73,8 @@ func (m *Member) finishInstall(img *snapshot.Image) error {
 	return nil
 }
 
-// fitLog makes the log begin after the snapshot if it doesn't reach the snapshot or
-// contradicts it.
+// fitLog resets the log to begin after the snapshot, if the log ends before the snapshot's
+// index or has another term there.
 func fitLog(log *raftlog.Log, img *snapshot.Image) error {
 	term, err := log.Term(img.Index)
 	if err == nil && term == img.Term || img.Index+1 < log.FirstIndex() {
@@ -108,7 +108,7 @@ const (
 	GenesisTerm  = 1
 )
 
-// writeGenesis writes this first snapshot of a new cluster and begins the log. After a crash
+// writeGenesis writes the first snapshot of a new cluster and begins the log. After a crash
 // it can be repeated, because nothing is sent before State.Begun is saved.
 func (m *Member) writeGenesis() error {
 	g, err := wire.DecodeGenesis(m.state.Genesis)

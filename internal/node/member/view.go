@@ -75,6 +75,7 @@ func (v *View) Name(id cluster.NodeID) string {
 	return id.String()
 }
 
+// publish builds a new View and passes it to the runtime.
 func (m *Member) publish() {
 	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// What a change says of who wants it.
+// Values of wire.Change.Why, which show who requested a change.
 const (
 	whyRoster     = "roster"
 	whyAsked      = "asked for"
@@ -92,7 +92,7 @@ func (t *checker) checkNames(w *World, at uint64, m *cluster.Membership) {
 	for _, a := range m.Members {
 		b, ok := m.Member(a.Replaces)
 		if ok && a.Role == cluster.Voter && b.Role == cluster.Voter {
-			w.fail("at index %d both vote that are %s: %s, and %s which it replaces", at, a.Name, a.ID, b.ID)
+			w.fail("at index %d two voters are named %s: %s, and %s which it replaces", at, a.Name, a.ID, b.ID)
 		}
 		for _, o := range m.Members {
 			if o.Name == a.Name && o.ID != a.ID && o.Replaces != a.ID && a.Replaces != o.ID {

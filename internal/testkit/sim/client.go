@@ -88,7 +88,7 @@ func (c *clients) act(client int) {
 		}
 	}
 	a.begin()
-	c.w.after(500*millisecond+c.w.jitter(3*second), "client's patience", func() { a.giveUp() })
+	c.w.after(500*millisecond+c.w.jitter(3*second), "client's timeout", func() { a.giveUp() })
 }
 
 // attempt records a new operation.

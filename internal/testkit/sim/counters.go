@@ -12,71 +12,71 @@ import (
 // expect must occur in some of a thousand runs: otherwise the simulations have too
 // few faults to find anything.
 var (
-	leaderDied        = expect("a leader died")
-	leaderDiedInJoint = expect("a leader died in a joint configuration")
-	founderDied       = expect("a founder died between its promise and its founding")
-	joinerDied        = expect("a joiner died before it was a member")
-	learnerDied       = expect("a learner died before its first image")
-	imageInstalled    = expect("an image was installed")
-	imageOvertaken    = expect("an image was refused as overtaken")
-	imageDuringChange = expect("an image was installed during a change of roles")
-	logCompacted      = expect("a log was compacted")
-	memberRemoved     = expect("a member was removed")
-	learnerPromoted   = expect("a learner was promoted")
-	voterDemoted      = expect("a voter was demoted")
-	memberJoined      = expect("a node joined")
-	powerInOperation  = expect("the power went in the midst of an operation")
-	diskFailed        = expect("a write or sync failed")
-	diskFull          = expect("a disk was full")
-	diskStalled       = expect("a disk stalled")
-	leaderStalled     = expect("a leader found that its disk had stalled")
-	messageLost       = expect("a message was lost")
-	messageTwice      = expect("a message arrived twice")
-	streamCut         = expect("a stream of an image was cut")
-	streamUnreported  = expect("the end of a stream was not reported")
-	forwardRejected   = expect("a forwarded command was rejected")
-	unknownHappened   = expect("an unknown outcome had happened")
-	unknownDidNot     = expect("an unknown outcome had not happened")
-	staleLeaderAsked  = expect("a leader that others had deposed was asked for a read")
-	diskWiped         = expect("a member lost its disk")
-	diskRestored      = expect("an older image was put back on a member's disk")
-	diskCloned        = expect("a copy of a member's disk came up elsewhere")
-	memberMoved       = expect("a member came back at another address")
-	rolledBackTold    = expect("a node heard that its disk is not trusted")
-	rolledBackAgain   = expect("a node that had heard it was refused at its start")
-	quorumLost        = expect("a majority of the voters was down")
-	policyChanged     = expect("the policy was changed")
-	changesPaused     = expect("automatic changes were paused")
-	changesResumed    = expect("automatic changes went on")
-	stoodDown         = expect("a voter that was told to stop gave its role away")
-	floorRefused      = expect("a removal was refused because of the floor")
-	belowFloor        = expect("a removal went below the floor")
-	wipedSwapped      = expect("a wiped voter was swapped for its successor")
-	deadReplaced      = expect("a dead voter was replaced")
-	votesSpread       = expect("a vote was moved to another zone")
-	cleanedUp         = expect("the roster removed a member")
-	zoneDown          = expect("a whole zone was down")
-	zoneCut           = expect("a whole zone was cut off")
-	announcedCame     = expect("a member came that was announced")
-	promotedByName    = expect("a learner was promoted by name")
-	_                 = expect("an operator heard refused")
-	_                 = expect("an operator heard applied")
+	leaderDied           = expect("a leader died")
+	leaderDiedInJoint    = expect("a leader died in a joint configuration")
+	founderDied          = expect("a founder died between its promise and its founding")
+	joinerDied           = expect("a joiner died before it was a member")
+	learnerDied          = expect("a learner died before its first snapshot")
+	snapshotInstalled    = expect("a snapshot was installed")
+	snapshotStale        = expect("a snapshot was refused as overtaken")
+	snapshotDuringChange = expect("a snapshot was installed during a change of roles")
+	logCompacted         = expect("a log was compacted")
+	memberRemoved        = expect("a member was removed")
+	learnerPromoted      = expect("a learner was promoted")
+	voterDemoted         = expect("a voter was demoted")
+	memberJoined         = expect("a node joined")
+	powerInOperation     = expect("the power failed during a disk operation")
+	diskFailed           = expect("a write or sync failed")
+	diskFull             = expect("a disk was full")
+	diskStalled          = expect("a disk stalled")
+	leaderStalled        = expect("a leader found that its disk had stalled")
+	messageLost          = expect("a message was lost")
+	messageTwice         = expect("a message arrived twice")
+	streamCut            = expect("a stream of a snapshot was cut")
+	streamUnreported     = expect("the end of a stream was not reported")
+	forwardRejected      = expect("a forwarded command was rejected")
+	unknownHappened      = expect("an unknown outcome had happened")
+	unknownDidNot        = expect("an unknown outcome had not happened")
+	staleLeaderAsked     = expect("a leader that others had deposed was asked for a read")
+	diskWiped            = expect("a member lost its disk")
+	diskRestored         = expect("an older copy was put back on a member's disk")
+	diskCloned           = expect("a copy of a member's disk came up elsewhere")
+	memberMoved          = expect("a member came back at another address")
+	rolledBackTold       = expect("a node heard that its disk is not trusted")
+	rolledBackAgain      = expect("a node that was not trusted was refused at its start")
+	quorumLost           = expect("a majority of the voters was down")
+	policyChanged        = expect("the policy was changed")
+	changesPaused        = expect("automatic changes were paused")
+	changesResumed       = expect("automatic changes went on")
+	stoodDown            = expect("a voter that was told to stop gave its role away")
+	floorRefused         = expect("a removal was refused because of the floor")
+	belowFloor           = expect("a removal went below the floor")
+	wipedSwapped         = expect("a wiped voter was swapped for its successor")
+	deadReplaced         = expect("a dead voter was replaced")
+	votesSpread          = expect("a vote was moved to another zone")
+	cleanedUp            = expect("the roster removed a member")
+	zoneDown             = expect("a whole zone was down")
+	zoneCut              = expect("a whole zone was cut off")
+	announcedCame        = expect("an announced member joined")
+	promotedByName       = expect("a learner was promoted by name")
+	_                    = expect("an operator heard refused")
+	_                    = expect("an operator heard applied")
 
 	// Events of etcd-compatible stores:
-	historyCompacted = expect("history was compacted")
-	pastRead         = expect("a revision of the past was read")
-	watchMoved       = expect("a watch went on at another member")
-	watchCompacted   = expect("a watch heard that what it wanted is compacted")
-	leasesTakenOver  = expect("a leader took leases over")
-	leaseEnded       = expect("a lease ended because its time was over")
-	leaseRenewed     = expect("a lease was renewed")
-	renewedAtOnce    = expect("a lease was renewed without asking a quorum")
-	renewedByDeposed = expect("a deposed leader renewed a lease")
-	leaseNoted       = expect("it was noted what a lease had left")
-	noteTakenBack    = expect("a renewal took a note back")
-	expiryTooLate    = "a deposed leader ended a lease, and was refused" // too rare to be expected
-	lockTaken        = expect("a lock was taken")
-	fencedOff        = expect("a write was fenced off")
+	historyCompacted  = expect("history was compacted")
+	pastRead          = expect("a revision of the past was read")
+	watchMoved        = expect("a watch went on at another member")
+	watchCompacted    = expect("a watch heard that what it wanted is compacted")
+	leasesTakenOver   = expect("a leader took leases over")
+	leaseEnded        = expect("a lease ended because its time was over")
+	leaseRenewed      = expect("a lease was renewed")
+	renewedAtOnce     = expect("a lease was renewed without asking a quorum")
+	renewedByDeposed  = expect("a deposed leader renewed a lease")
+	leaseCheckpointed = expect("a lease checkpoint was written")
+	checkpointReset   = expect("a renewal reset a lease checkpoint")
+	expiryTooLate     = "a deposed leader ended a lease, and was refused" // too rare to be expected
+	lockTaken         = expect("a lock was taken")
+	fencedOff         = expect("a write was fenced off")
 )
 
 var expectedEvents []string
@@ -97,8 +97,8 @@ func ExpectedEvents() []string {
 
 func triggered(at moment) string { return "a fault struck at the moment: " + string(at) }
 
-// notice counts what an event tells of.
-func (w *World) notice(p *process, e event.Event) {
+// countEvent updates the counters and fires the triggers for an event of a member.
+func (w *World) countEvent(p *process, e event.Event) {
 	switch e := e.(type) {
 	case event.LeaderChanged:
 		if e.Leader == p.self.NodeID {
@@ -125,17 +125,17 @@ func (w *World) notice(p *process, e event.Event) {
 	case event.Joined:
 		w.saw(memberJoined)
 	case event.SnapshotInstalled:
-		w.saw(imageInstalled)
+		w.saw(snapshotInstalled)
 		for _, o := range w.running() {
 			if o.view != nil && o.view.Status.Joint {
-				w.saw(imageDuringChange)
+				w.saw(snapshotDuringChange)
 				break
 			}
 		}
 	}
 }
 
-// mourn counts what a death has interrupted.
+// countDeath counts the state in which a process has ended, and whether the quorum is lost.
 func (w *World) countDeath(p *process) {
 	v := p.view
 	if v == nil {

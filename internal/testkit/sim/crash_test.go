@@ -205,7 +205,7 @@ func TestConfChangeAppliedTwiceAfterRestart(t *testing.T) {
 func TestCommitBehindSnapshotAtRestart(t *testing.T) {
 	images := 0
 	atEachOperation(t, 10, func(s *scene, b *blow) {
-		s.plan.imageBytes = 1500
+		s.plan.snapshotBytes = 1500
 		s.formed()
 		n := s.other(s.leader().node)
 		n.kill()
@@ -217,7 +217,7 @@ func TestCommitBehindSnapshotAtRestart(t *testing.T) {
 		s.until("it was struck, or is level", func() bool {
 			return !n.up() || n.proc.view.Status.Applied == s.checker.committed()
 		})
-		images += s.counters[imageInstalled]
+		images += s.counters[snapshotInstalled]
 	})
 	if images == 0 {
 		t.Error("there never was an image")

@@ -10,9 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/core/formation"
 )
 
-// Bounds on how long it may take after the last fault. The first is for a
-// leader, from when a majority of the voters is up: four election timeouts, as
-// most runs keep (see Stats.LateLeaders); no run may take longer than the second.
+// Time limits for the recovery after the last fault. Most runs have a leader within
+// usualLeaderTime (see Result.LateLeader), and all must within maxLeaderTime.
 const (
 	election        = electionTicks * 100 * millisecond
 	usualLeaderTime = 4 * election
@@ -164,7 +163,7 @@ func (w *World) unsettled(n *node, l *process) string {
 	case !slices.ContainsFunc(l.view.Membership.Members, func(m cluster.Member) bool { return m.ID == p.self.NodeID }):
 		return "was removed and doesn't know it"
 	case !p.known(l):
-		return "is elsewhere than the members have it"
+		return "has another address, zone or name than the membership lists"
 	case p.view.Status.Applied != l.view.Status.Applied:
 		return fmt.Sprintf("has applied %d of %d", p.view.Status.Applied, l.view.Status.Applied)
 	case p.view.Status.Leader != l.self.NodeID:
@@ -237,12 +236,12 @@ func (w *World) unfinished(l *process) string {
 			return fmt.Sprintf("%s replaces a member that is still there", x.Name)
 		}
 	}
-	return cmp.Or(w.strength(m), w.spread(l, m), w.leads(l, m), w.planned(l))
+	return cmp.Or(w.checkVoterCount(m), w.checkZones(l, m), w.checkLeaderZone(l, m), w.checkNoPlan(l))
 }
 
-// strength checks the number of voters. Two members that founded a cluster together
+// checkVoterCount checks the number of voters. Two members that founded a cluster together
 // both vote until there is a third.
-func (w *World) strength(m *cluster.Membership) string {
+func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
 	if pair := voters == 2 && want == 1; voters < want || voters > max(want, floor+1-floor%2) && !pair {
 		return fmt.Sprintf("%d members vote, and %d should, with a floor of %d", voters, want, floor)
@@ -250,10 +249,10 @@ func (w *World) strength(m *cluster.Membership) string {
 	return ""
 }
 
-// spread returns a fault if moving a vote to another member would distribute the votes
+// checkZones returns a fault if moving a vote to another member would distribute the votes
 // better over the zones. Two voters keep their votes, because the cluster would lose its
 // quorum if the new voter failed.
-func (w *World) spread(l *process, m *cluster.Membership) string {
+func (w *World) checkZones(l *process, m *cluster.Membership) string {
 	if len(m.Voters()) == 2 {
 		return ""
 	}
@@ -274,8 +273,8 @@ func (w *World) spread(l *process, m *cluster.Membership) string {
 	return ""
 }
 
-// leads checks that no other voter is in a preferred zone for the leader.
-func (w *World) leads(l *process, m *cluster.Membership) string {
+// checkLeaderZone checks that no other voter is in a preferred zone for the leader.
+func (w *World) checkLeaderZone(l *process, m *cluster.Membership) string {
 	zones := m.Policy.Or(w.plan.policy).LeaderZones
 	rank := func(x cluster.Member) int {
 		if i := slices.Index(zones, x.Zone); i >= 0 {
@@ -292,8 +291,8 @@ func (w *World) leads(l *process, m *cluster.Membership) string {
 	return ""
 }
 
-// planned checks that the roster plans no further change.
-func (w *World) planned(l *process) string {
+// checkNoPlan checks that the roster plans no further change.
+func (w *World) checkNoPlan(l *process) string {
 	f, err := l.m.Forecast("")
 	switch {
 	case err != nil:
@@ -312,6 +311,6 @@ func (w *World) checkQuiet() {
 	at, term := w.checker.committed(), w.checker.term
 	w.runUntil(w.now + 2*second)
 	if w.failure == "" && (at != w.checker.committed() || term != w.checker.term) {
-		w.fail("all was at rest at index %d in term %d, and %d s later it is at %d in term %d\n%s", at, term, 2, w.checker.committed(), w.checker.term, w)
+		w.fail("the cluster was idle at index %d in term %d, and %d s later it is at %d in term %d\n%s", at, term, 2, w.checker.committed(), w.checker.term, w)
 	}
 }

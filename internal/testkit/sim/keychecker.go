@@ -125,7 +125,7 @@ func (t *keyChecker) note(body []byte) string {
 		}
 		if delete(t.noted, c.GetID()); c.GetRemaining_TTL() > 0 {
 			t.noted[c.GetID()] = c.GetRemaining_TTL()
-			t.w.saw(leaseNoted)
+			t.w.saw(leaseCheckpointed)
 		}
 	}
 	return fmt.Sprintf("@%d noted", t.now.Rev)

@@ -32,7 +32,7 @@ func (c *clients) ask(client int, p *process, r proto.Message, done func(*attemp
 		a.op.Kind = history.Get
 	}
 	a.begin()
-	c.w.after(500*millisecond+c.w.jitter(3*second), "client's patience", a.giveUp)
+	c.w.after(500*millisecond+c.w.jitter(3*second), "client's timeout", a.giveUp)
 	return a
 }
 

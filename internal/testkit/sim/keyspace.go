@@ -24,12 +24,12 @@ import (
 // simulated disk holds a small file that names one of the store's checkpoints. If
 // that file is lost or damaged, so is the checkpoint.
 type keyspace struct {
-	receipts registers
-	files    *vfs.MemFS
-	store    *kv.Store
-	linked   int // number of checkpoints copied beside the store's own files
-	wrote    uint64
-	applied  uint64
+	marker  registers
+	files   *vfs.MemFS
+	store   *kv.Store
+	linked  int // number of checkpoints copied beside the store's own files
+	wrote   uint64
+	applied uint64
 }
 
 // checkpoint is a copy of a store in a directory that never changes.
@@ -45,7 +45,7 @@ const (
 
 func newKeyspace(r registers) *keyspace {
 	r.every *= perImage
-	return &keyspace{receipts: r, files: vfs.NewMem(), store: kv.New(kv.Options{})}
+	return &keyspace{marker: r, files: vfs.NewMem(), store: kv.New(kv.Options{})}
 }
 
 // Open implements statemachine.Machine.
@@ -57,10 +57,10 @@ func (k *keyspace) Open(dir string) (uint64, error) {
 	if _, err := k.store.Open(storeDir); err != nil {
 		return 0, err
 	}
-	if _, err := k.receipts.Open(dir); err != nil {
+	if _, err := k.marker.Open(dir); err != nil {
 		return 0, err
 	}
-	s := &k.receipts.state
+	s := &k.marker.state
 	k.applied, k.wrote = s.Applied, s.Applied
 	if s.Image == 0 {
 		return 0, nil
@@ -70,7 +70,7 @@ func (k *keyspace) Open(dir string) (uint64, error) {
 
 // load replaces the store's data by a checkpoint.
 func (k *keyspace) load(image int, through uint64) error {
-	img := k.receipts.w.images[image-1]
+	img := k.marker.w.images[image-1]
 	k.linked++
 	dir := fmt.Sprintf("/image-%d", k.linked)
 	if _, err := vfs.Clone(img.files, k.files, img.dir, dir); err != nil {
@@ -91,19 +91,19 @@ func (k *keyspace) Apply(through uint64, entries []statemachine.Entry) ([]statem
 		return nil, err
 	}
 	k.applied = through
-	if through-k.wrote >= k.receipts.every {
+	if through-k.wrote >= k.marker.every {
 		k.wrote = through
 		if err := k.take(); err != nil {
 			return nil, err
 		}
-		return results, k.receipts.write(filepath.Join(k.receipts.dir, stateName), false)
+		return results, k.marker.write(filepath.Join(k.marker.dir, stateName), false)
 	}
 	return results, nil
 }
 
 // take writes a checkpoint and remembers its number.
 func (k *keyspace) take() error {
-	w := k.receipts.w
+	w := k.marker.w
 	dir := fmt.Sprintf("/checkpoint-%d", len(w.images)+1)
 	if err := k.files.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -112,7 +112,7 @@ func (k *keyspace) take() error {
 		return err
 	}
 	w.images = append(w.images, checkpoint{k.files, dir})
-	k.receipts.state = state{Applied: k.applied, Image: len(w.images), Values: map[string]string{"weight": strings.Repeat("x", 400)}}
+	k.marker.state = state{Applied: k.applied, Image: len(w.images), Values: map[string]string{"weight": strings.Repeat("x", 400)}}
 	return nil
 }
 
@@ -121,16 +121,16 @@ func (k *keyspace) Checkpoint(dir string) error {
 	if err := k.take(); err != nil {
 		return err
 	}
-	return k.receipts.Checkpoint(dir)
+	return k.marker.Checkpoint(dir)
 }
 
 // Restore implements statemachine.Machine.
 func (k *keyspace) Restore(dir string, through uint64) error {
-	if err := k.receipts.Restore(dir, through); err != nil {
+	if err := k.marker.Restore(dir, through); err != nil {
 		return err
 	}
 	k.applied, k.wrote = through, through
-	return k.load(k.receipts.state.Image, through)
+	return k.load(k.marker.state.Image, through)
 }
 
 // Durable implements statemachine.Machine.

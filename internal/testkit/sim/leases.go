@@ -125,7 +125,7 @@ func (p *process) command(cmd []byte, done func(*attempt)) {
 	a := &attempt{w: p.node.w, p: p, cmd: numbered(0, cmd), done: done}
 	a.op.Kind = history.Put
 	a.begin()
-	p.node.w.after(leaseTime, "patience with leases", a.giveUp)
+	p.node.w.after(leaseTime, "timeout with leases", a.giveUp)
 }
 
 // confirm calls done with whether a quorum confirms that the member is still the
@@ -134,7 +134,7 @@ func (p *process) confirm(done func(ok bool)) {
 	a := &attempt{w: p.node.w, p: p, done: func(a *attempt) { done(a.op.Fate == history.Happened) }}
 	a.op.Kind = history.Get
 	a.begin()
-	p.node.w.after(3*second, "patience with a quorum", a.giveUp)
+	p.node.w.after(3*second, "timeout with a quorum", a.giveUp)
 }
 
 // renew handles a client's request to renew a lease.
@@ -185,7 +185,7 @@ func (t *leaseKeeper) run(r *lessor.Renewal, done func(*lessor.Renewal)) {
 		case step == lessor.Confirm:
 			t.p.confirm(again)
 		case step == lessor.Propose:
-			t.p.node.w.saw(noteTakenBack)
+			t.p.node.w.saw(checkpointReset)
 			t.p.command(cmd, func(a *attempt) { again(a.happened()) })
 		default:
 			done(r)

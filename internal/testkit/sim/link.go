@@ -35,7 +35,7 @@ type packet struct {
 	at        instant
 }
 
-// What a link does as the transport does it.
+// Limits of a link, modelled on those of package transport.
 const (
 	maxQueue    = 500
 	maxQueueAge = 10 * second
@@ -125,7 +125,7 @@ func (l *link) failed(err error) {
 	if errors.As(err, &refusal) && !errors.As(err, &own) && refusal.Error() != l.lastRefusal {
 		l.lastRefusal = refusal.Error()
 		l.from.input("refused", 0, func() {
-			if !refusal.Code.Passing() {
+			if !refusal.Code.Temporary() {
 				l.from.m.Refused(refusal)
 			}
 		})

@@ -43,7 +43,7 @@ func (w *World) startLockClients() {
 // renewAtDeposed lets the lock clients renew their leases at a member that doesn't
 // know yet that it has lost leadership, as long as there is one.
 func (w *World) renewAtDeposed() {
-	w.after(50*millisecond, "tenants at a deposed leader", func() {
+	w.after(50*millisecond, "lock clients at a deposed leader", func() {
 		if w.clients.stopped {
 			return
 		}
@@ -59,7 +59,7 @@ func (w *World) renewAtDeposed() {
 }
 
 func (t *lockClient) scheduleNext() {
-	t.w.after(30*millisecond+t.w.jitter(400*millisecond), "tenant", func() {
+	t.w.after(30*millisecond+t.w.jitter(400*millisecond), "lock client", func() {
 		if p := t.w.randomMember(); p == nil {
 			t.scheduleNext()
 		} else if !t.w.clients.stopped {
@@ -166,7 +166,7 @@ func (t *lockClient) guarded(p *process) {
 
 // keep renews a lease regularly.
 func (t *lockClient) keep(id int64) {
-	t.w.after(instant(t.ttl)*second/4, "tenant's renewal", func() {
+	t.w.after(instant(t.ttl)*second/4, "lock client's renewal", func() {
 		if t.lease != id || t.w.clients.stopped {
 			return
 		}

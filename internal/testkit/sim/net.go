@@ -112,7 +112,7 @@ func (p *process) checkPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	if p.view.InOtherCluster(peer, r) {
 		p.input("met a stranger", 0, func() { p.m.OtherClusterSeen(peer.Self, peer.ClusterID) })
 	}
-	if r != nil && r.Code != wire.RefusedSelf && !r.Code.Passing() {
+	if r != nil && r.Code != wire.RefusedSelf && !r.Code.Temporary() {
 		p.node.w.saw("a peer was refused: " + string(r.Code))
 	}
 	return r
@@ -133,7 +133,7 @@ func (x *network) cutOff(dead *process) {
 }
 
 // Call implements member.Network.
-func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, patience time.Duration, done func(wire.Response, wire.Hello, error)) {
+func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done func(wire.Response, wire.Hello, error)) {
 	x := &p.node.w.net
 	if !p.alive() {
 		return
@@ -145,7 +145,7 @@ func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, patienc
 			done(resp, hello, err)
 		}
 	}
-	p.input("no answer", instant(patience/time.Microsecond), func() { end(wire.Response{}, wire.Hello{}, errTimeout) })
+	p.input("no answer", instant(timeout/time.Microsecond), func() { end(wire.Response{}, wire.Hello{}, errTimeout) })
 	sent := copyOf(req)
 	p.input("call", x.transit(), func() {
 		far, theirs, err := x.greet(p, addr, to, wire.ForControl)

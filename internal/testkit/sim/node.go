@@ -198,7 +198,7 @@ func (p *process) boot() error {
 		Self: p.self, Epoch: id.Epoch, Boots: id.Boots, Cluster: clusterName, Mode: n.mode, Seeds: n.seeds, Expect: n.w.plan.expect, Nonce: nonce[:16], Version: "sim",
 		Heartbeat: heartbeat, ElectionTicks: electionTicks,
 		Policy:           w.plan.policy,
-		SnapshotLogBytes: w.plan.imageBytes, MaxPendingBytes: 1 << 20,
+		SnapshotLogBytes: w.plan.snapshotBytes, MaxPendingBytes: 1 << 20,
 		Disk:   member.Disk{Log: p.log, Snapshots: p.store, State: dir, Machine: p.machine, Opened: opened},
 		Logger: replica.DiscardLogger(),
 	}, p)

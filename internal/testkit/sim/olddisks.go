@@ -135,9 +135,8 @@ func (w *World) clone(f Fault) {
 	c.start()
 }
 
-// move puts a member's disk into another machine, at another address, in
-// another zone perhaps: no copy stays behind, and it is to be taken for what it is. It is told where the
-// others are now: they may have moved while it was down.
+// move restarts a member with its disk at another address, and sometimes in another zone. Its
+// seeds are the current addresses, because the others may have moved too.
 func (w *World) move(f Fault) {
 	n := w.node(f.A)
 	if _, ok := w.checker.latest.Member(n.inc.NodeID()); !ok || n.stale || n.twin != nil {

@@ -72,7 +72,7 @@ func (r *request) try() {
 	}
 	r.p.m.Change(r.c, answer)
 	r.p.m.Drive()
-	r.p.input("operator's patience", 3*second, func() {
+	r.p.input("operator's timeout", 3*second, func() {
 		answer(wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"})
 	})
 }
@@ -249,7 +249,7 @@ func (w *World) withdraw(f Fault) {
 	}
 	all := p.view.Membership.Announced
 	a := all[f.B%len(all)]
-	w.ops.remove(p, a.ID, "whom is awaited at "+a.Addrs()[0])
+	w.ops.remove(p, a.ID, "the member announced at "+a.Addrs()[0])
 }
 
 // promote asks for the promotion of a member, which may be a voter already.
@@ -276,9 +276,9 @@ func (o *operators) isMember(id cluster.NodeID) bool {
 	t := &o.w.checker
 	_, known := t.latest.Known(id)
 	_, announced := t.latest.Announcement(id)
-	_, buried := t.latest.Tombstone(id)
+	_, removed := t.latest.Tombstone(id)
 	_, wasMember := t.ever[id]
-	return known || announced || wasMember && !buried
+	return known || announced || wasMember && !removed
 }
 
 // checkAskedFor checks that a member which was announced as a learner is promoted

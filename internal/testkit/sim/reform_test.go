@@ -26,7 +26,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 		t.Run("", func(t *testing.T) {
 			s := newScene(t, seed, 5).formed()
 			if seed%3 == 1 {
-				s.plan.imageBytes = 500 // so that part of it is in images alone
+				s.plan.snapshotBytes = 500 // so that part of it is in images alone
 			}
 			s.writes(5)
 			behind := s.nodes[seed%5]

@@ -150,8 +150,8 @@ func sameKind(a, b string) bool {
 	return plain(a) == plain(b)
 }
 
-// Kept lists which lines of the seed's whole script a script has: what is
-// needed to run it again.
+// Kept returns the line numbers, in the seed's full script, of the faults in a shortened
+// script. The result is the value for mustersim -keep.
 func Kept(seed uint64, script Script) string {
 	whole := NewScript(seed)
 	var out []string
@@ -165,7 +165,7 @@ func Kept(seed uint64, script Script) string {
 	return strings.Join(out, ",")
 }
 
-// Keep is the script of a seed with only the lines that Kept lists.
+// Keep returns the lines of a seed's script that have the given numbers.
 func Keep(seed uint64, lines []int) (Script, error) {
 	whole := NewScript(seed)
 	var out Script

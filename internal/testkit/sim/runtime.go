@@ -203,7 +203,7 @@ func (p *process) ReadDone(r replica.ReadDone) {
 // Emit implements member.Watcher.
 func (p *process) Emit(e event.Event) {
 	p.node.w.logf("%s: %s", p.node.host, e.Text())
-	p.node.w.notice(p, e)
+	p.node.w.countEvent(p, e)
 }
 
 // Warn implements member.Watcher.

@@ -54,14 +54,14 @@ func TestFirstAppendLostConnectionNotUp(t *testing.T) {
 // a snapshot.
 func TestLogCompactedNeedsSnapshot(t *testing.T) {
 	s := newScene(t, 32, 3)
-	s.plan.imageBytes = 1500
+	s.plan.snapshotBytes = 1500
 	s.formed()
 	n := s.nodes[1]
 	n.kill()
 	s.overtake(n)
 	n.start()
 	s.until("it has caught up", func() bool { return n.m() != nil && n.proc.view.Status.Applied == s.checker.committed() })
-	if s.counters[imageInstalled] == 0 {
+	if s.counters[snapshotInstalled] == 0 {
 		s.stop("no image was installed")
 	}
 	s.end()
@@ -87,7 +87,7 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run("", func(t *testing.T) {
 			s := newScene(t, 40+seed, 3)
-			s.plan.imageBytes = 1500
+			s.plan.snapshotBytes = 1500
 			s.formed()
 			n := s.nodes[2]
 			n.kill()
@@ -97,7 +97,7 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 			s.until("one was cut", func() bool { return s.counters[streamCut]+s.counters[streamUnreported] > 0 })
 			s.net.streams = 0
 			s.end()
-			if s.counters[imageInstalled] == 0 {
+			if s.counters[snapshotInstalled] == 0 {
 				s.stop("no image was installed")
 			}
 		})

@@ -22,7 +22,7 @@ func newScene(t *testing.T, seed uint64, founders int) *scene {
 		restore()
 		global.Unlock()
 	})
-	s := &scene{newWorld(seed, plan{founders: founders, voters: 5, imageBytes: 1 << 20, clients: 3, policy: basePolicy(5)}), t}
+	s := &scene{newWorld(seed, plan{founders: founders, voters: 5, snapshotBytes: 1 << 20, clients: 3, policy: basePolicy(5)}), t}
 	s.clients.asked = true
 	return s
 }

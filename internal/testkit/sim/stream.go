@@ -87,13 +87,13 @@ func (s *stream) once() error {
 		case errors.Is(err, snapshot.ErrStorage) && far.afterCrash == nil:
 			far.Fail(err)
 		case errors.Is(err, snapshot.ErrStale):
-			p.node.w.saw(imageOvertaken)
+			p.node.w.saw(snapshotStale)
 			far.input("overtaken", x.transit(), func() { far.m.SnapshotRefused(mine, message) })
 		}
 		far.settle()
 		return err
 	}
-	p.node.w.reached(onImage, far)
+	p.node.w.reached(onSnapshot, far)
 	release := far.store.Acquire(img)
 	far.input("offer", x.transit(), func() { far.m.SnapshotReceived(mine, img, release, message) })
 	far.settle()

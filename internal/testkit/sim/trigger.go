@@ -10,7 +10,7 @@ const (
 	onJoint    moment = "joint"    // a leader shows a joint configuration
 	onPromise  moment = "promise"  // a founder has promised or accepted
 	onVote     moment = "vote"     // a vote is on disk and may have been sent
-	onImage    moment = "image"    // a snapshot was received
+	onSnapshot moment = "image"    // a snapshot was received
 	onAdded    moment = "added"    // a learner was added
 	onPromoted moment = "promoted" // a learner was promoted
 	onElected  moment = "elected"  // a member has become leader
@@ -18,7 +18,7 @@ const (
 	onSwap     moment = "swap"     // a wiped voter was replaced by its new node
 )
 
-var moments = []moment{onJoint, onPromise, onVote, onImage, onAdded, onPromoted, onElected, onAppend, onSwap}
+var moments = []moment{onJoint, onPromise, onVote, onSnapshot, onAdded, onPromoted, onElected, onAppend, onSwap}
 
 // trigger is a fault that waits for a moment and then strikes the process that
 // reaches it.

@@ -61,23 +61,24 @@ type World struct {
 // plan holds what distinguishes one simulated cluster from another. It depends only
 // on the seed.
 type plan struct {
-	founders   int
-	expect     int // for formation.Dynamic; set only by scenarios
-	voters     int // target
-	imageBytes int64
-	trouble    instant // duration of the faults
-	clients    int
-	zones      int            // number of zones; 0 means that nodes have none
-	policy     cluster.Policy // policy in the configuration of every node
-	keyspace   bool           // the state machine is an etcd-compatible store
+	founders      int
+	expect        int // for formation.Dynamic; set only by scenarios
+	voters        int // target
+	snapshotBytes int64
+	trouble       instant // duration of the faults
+	clients       int
+	zones         int            // number of zones; 0 means that nodes have none
+	policy        cluster.Policy // policy in the configuration of every node
+	keyspace      bool           // the state machine is an etcd-compatible store
 }
 
-// One seed in keyspaces runs the etcd-compatible store. Such runs take longer.
+// keyspaces is how rarely the etcd-compatible store is simulated: with one seed in this many.
+// Such runs take longer.
 const keyspaces = 5
 
 func newPlan(seed uint64) plan {
 	r := rand.New(rand.NewPCG(seed, 1))
-	p := plan{founders: 3, voters: 5, imageBytes: 1500 + r.Int64N(6000), clients: 2 + r.IntN(4), keyspace: seed%keyspaces == 2}
+	p := plan{founders: 3, voters: 5, snapshotBytes: 1500 + r.Int64N(6000), clients: 2 + r.IntN(4), keyspace: seed%keyspaces == 2}
 	switch r.IntN(10) {
 	case 0:
 		p.founders = 1

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// sentence says a change in words, by names.
-func (x *simulation) sentence(c Change) string {
+// describe returns a change as text, such as "promote n4 to voter and remove n2".
+func (x *simulation) describe(c Change) string {
 	var parts []string
 	promote, demote := slices.Clone(c.Promote), slices.Clone(c.Demote)
 	for _, id := range c.Promote {
@@ -39,7 +39,7 @@ func (x *simulation) sentence(c Change) string {
 	return diagnose.List(parts)
 }
 
-// labels are the members' names, sorted, as a list.
+// labels returns the sorted names of members as text, such as "n1 and n2".
 func (x *simulation) labels(ids ...cluster.NodeID) string {
 	var names []string
 	for _, id := range ids {
