@@ -68,7 +68,7 @@ func TestAmbiguousAddressesAreRefused(t *testing.T) {
 		{muster.Config{Seeds: []string{"a:1", "A:1"}}, `seed "A:1" is listed twice`},
 		{muster.Config{Seeds: []string{"::1"}}, "brackets"},
 		{muster.Config{Seeds: []string{"[::]:1"}}, "others can't reach"},
-		{muster.Config{Seeds: []string{" "}}, "no way to a cluster"},
+		{muster.Config{Seeds: []string{" "}}, "how to found or join a cluster"},
 		{muster.Config{Single: true, PeerListen: "http://0.0.0.0:1"}, "PeerAdvertise"},
 		{muster.Config{Single: true, ClientAdvertise: "http://a:1/, HTTPS://B:1, unix:///run/a b"}, ""},
 	} {

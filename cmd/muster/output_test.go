@@ -90,7 +90,7 @@ func TestWhyOnANodeThatWaits(t *testing.T) {
 		"GET /v1/status?cluster=1": `{"cluster":"c","cluster_id":"","stage":"blank","members":[]}`,
 		"GET /v1/status":           `{"cluster":"c","cluster_id":"","stage":"blank","self":{"role":""},"members":null}`,
 	})
-	want := "a at " + e + ` is in no cluster yet (it is to be in "c").
+	want := "a at " + e + ` is in no cluster yet (its cluster name is "c").
 
   - waiting for seed c: no answer
       way out: start c

@@ -21,7 +21,7 @@ func printWhy(w io.Writer, endpoint string, why server.WhyAnswer) {
 	case why.Stage == "removed":
 		fmt.Fprintf(w, "%s at %s was removed from its cluster.\n", who, endpoint)
 	case why.ClusterID.IsZero():
-		fmt.Fprintf(w, "%s at %s is in no cluster yet (it is to be in %q).\n", who, endpoint, why.Cluster)
+		fmt.Fprintf(w, "%s at %s is in no cluster yet (its cluster name is %q).\n", who, endpoint, why.Cluster)
 	default:
 		fmt.Fprintf(w, "%s at %s is a member of %q (%s), now %s.\n", who, endpoint, why.Cluster, why.ClusterID, why.State)
 	}

@@ -37,7 +37,7 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 	case sent:
 		return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	case errors.Is(err, transport.ErrNoPeer):
-		return nil, fmt.Errorf("%w: %s is no other member of this cluster", ErrRefused, to)
+		return nil, fmt.Errorf("%w: %s is not a member of this cluster", ErrRefused, to)
 	case refused && refusal.Code == wire.RefusedMalformed:
 		return nil, fmt.Errorf("%w: %s runs an older release, which takes no questions", ErrRefused, to)
 	}

@@ -18,7 +18,7 @@ func TestChangesOutside(t *testing.T) {
 		if err := n.SetPolicy(t.Context(), nil, ""); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", stage, err, want)
 		}
-		if err := n.Leave(t.Context(), false); (err == nil) != (stage == wire.Removed) {
+		if err := n.Remove(t.Context(), n.cfg.Self.NodeID, false); (err == nil) != (stage == wire.Removed) {
 			t.Errorf("%s: leave: %v", stage, err)
 		}
 	}

@@ -37,7 +37,7 @@ func (n *Node) handleDiscovery(s *source, addrs []string, err error) {
 	}
 	s.mu.Unlock()
 	if news {
-		n.log.Warn("discovery failed, and is tried again", "source", s.String(), "err", err)
+		n.log.Warn("discovery failed; trying again", "source", s.String(), "err", err)
 	}
 	if len(addrs) > 0 {
 		n.call(func() { n.m.Discovered(addrs) })

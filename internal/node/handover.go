@@ -51,10 +51,10 @@ func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
 	}
 	reply := n.changeOnce(ctx, wire.Change{Request: rand.Text(), Steps: steps, Why: "it stops"})
 	if reply.Status != wire.ChangeApplied {
-		n.log.Debug("the vote stays with this member", "reason", reply.Reason)
+		n.log.Debug("no learner took over this member's vote", "reason", reply.Reason)
 		return
 	}
-	n.log.Info("another member votes in this one's place while it is away")
+	n.log.Info("a learner took over this member's vote")
 }
 
 // Transfer transfers leadership to the voter to, and returns when this node sees the new

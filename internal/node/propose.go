@@ -116,7 +116,7 @@ func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error
 }
 
 // errGivenUp is the error of a proposal whose context ended before the command was proposed.
-var errGivenUp = fmt.Errorf("%w: given up before it was proposed", ErrNotLeader)
+var errGivenUp = fmt.Errorf("%w: the request ended before the command was proposed", ErrNotLeader)
 
 // propose passes commands to the member. It is called on the event loop.
 func (n *Node) propose(ps []*proposal) {

@@ -75,7 +75,7 @@ func restored(t *testing.T) {
 	c.Restore("n2", image)
 	c.Start("n2")
 	checkUntrusted(t, c, "n2")
-	if err := c.Member("n2").Err(); !strings.Contains(err.Error(), "its epoch is 2, and its epoch 2 is not the one that was met") {
+	if err := c.Member("n2").Err(); !strings.Contains(err.Error(), "its epoch is 2, and its epoch 2 differs from the one that has connected before") {
 		t.Errorf("%q says nothing of epochs", err)
 	}
 	propose(t, c.Leader(ctx), "b")

@@ -29,7 +29,7 @@ func parseAssumptions(text string) ([]assumption, error) {
 			continue
 		}
 		if !a.valid() {
-			return nil, fmt.Errorf("%q can't be supposed: want %s", strings.TrimSpace(part), assumptionForms)
+			return nil, fmt.Errorf("%q is not a valid assumption: want %s", strings.TrimSpace(part), assumptionForms)
 		}
 		all = append(all, a)
 	}

@@ -54,7 +54,7 @@ func (r *Replica) Change(token uint64, c wire.Change) {
 		r.DequeueJoin(m.ID)
 	}
 	if len(q.queue) >= maxChanges {
-		r.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: "queue_full", Reason: "too many membership changes wait"})
+		r.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: "queue_full", Reason: "too many membership changes are waiting"})
 		return
 	}
 	q.queue = append(q.queue, change{tokens: []uint64{token}, c: c})

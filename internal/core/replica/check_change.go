@@ -49,7 +49,7 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		}
 	}
 	if voters == 0 {
-		return refusedInvalid, "no voter would be left: the last voter can't go"
+		return refusedInvalid, "the last voter can't be removed or demoted"
 	}
 	return "", ""
 }
@@ -74,7 +74,7 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 		return checkAddrs(m, s, isMember)
 	case wire.OpWithdraw:
 		if !announced {
-			return refusedUnknown, fmt.Sprintf("nobody is announced by the ID %s", id)
+			return refusedUnknown, fmt.Sprintf("no announced member has the ID %s", id)
 		}
 		return "", ""
 	}
@@ -84,12 +84,12 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	case !isMember && s.Op != wire.OpAdd:
 		why = unknown
 	case s.Op == wire.OpAdd && isMember:
-		why = fmt.Sprintf("member %s is there already", id)
+		why = fmt.Sprintf("%s is already a member", id)
 	case s.Op == wire.OpPromote && mem.Role != cluster.Learner,
 		s.Op == wire.OpWant && (mem.Role == cluster.Voter || s.Member.Wanted != cluster.Voter):
-		why = fmt.Sprintf("member %s (%s) is no learner", id, mem.Name)
+		why = fmt.Sprintf("member %s (%s) is not a learner", id, mem.Name)
 	case s.Op == wire.OpDemote && mem.Role != cluster.Voter:
-		why = fmt.Sprintf("member %s (%s) is no voter", id, mem.Name)
+		why = fmt.Sprintf("member %s (%s) is not a voter", id, mem.Name)
 	case !slices.Contains([]wire.ChangeOp{wire.OpAdd, wire.OpPromote, wire.OpDemote, wire.OpRemove, wire.OpUpdate, wire.OpWant}, s.Op):
 		why = fmt.Sprintf("unknown step %q", s.Op)
 	default:
@@ -107,7 +107,7 @@ func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why st
 	}
 	for _, addr := range s.Announced.Addrs() {
 		if other, taken := m.At(addr, s.Member.ID); taken {
-			return refusedAddrTaken, fmt.Sprintf("the peer address %s is that of %s", addr, other)
+			return refusedAddrTaken, fmt.Sprintf("the peer address %s belongs to member %s", addr, other)
 		}
 	}
 	return "", ""

@@ -16,7 +16,7 @@ import (
 const askIdle = 30 * time.Second
 
 // ErrNoPeer is returned for a node that is not in the set of peers.
-var ErrNoPeer = errors.New("no peer of this node")
+var ErrNoPeer = errors.New("not a peer of this node")
 
 // Ask sends a question of at most [wire.MaxQuestion] bytes to a peer and returns the
 // answer. All questions to a peer share one connection. If there is an error, sent

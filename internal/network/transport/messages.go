@@ -131,7 +131,7 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 			return fmt.Errorf("read messages: %w", err)
 		}
 		if err := t.cfg.Handler.Messages(peer, b); err != nil {
-			return fmt.Errorf("take messages: %w", err)
+			return fmt.Errorf("handle messages: %w", err)
 		}
 	}
 }

@@ -400,7 +400,7 @@ func TestSnapshotStream(t *testing.T) {
 		if _, err := c.Read(answer); err == nil {
 			t.Error("the stream outlives the transport")
 		}
-		if _, err := ta.OpenSnapshot(t.Context(), 3); err == nil || !strings.Contains(err.Error(), "no peer") {
+		if _, err := ta.OpenSnapshot(t.Context(), 3); err == nil || !strings.Contains(err.Error(), "not a peer") {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -129,7 +129,7 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 	switch code, why := m.view.checkGeneration(peer); code {
 	case "":
 	case wire.RefusedNewGeneration:
-		m.endOutdated(peer.Generation, fmt.Sprintf("%s at %s was met: %s", peer.Self.Name, peer.Self.PeerAddr, why))
+		m.endOutdated(peer.Generation, fmt.Sprintf("%s at %s has connected: %s", peer.Self.Name, peer.Self.PeerAddr, why))
 		return
 	default:
 		return

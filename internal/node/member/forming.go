@@ -87,13 +87,13 @@ func (m *Member) AbandonGenesis(gone []string) error {
 	case m.failed:
 		return &wire.Nack{Code: "stopped", Reason: "the node is stopping"}
 	case m.formation == nil:
-		return &wire.Nack{Code: "not_blank", Reason: "this node is a member of a cluster: nothing keeps it from one"}
+		return &wire.Nack{Code: "not_blank", Reason: "this node is already a member of a cluster"}
 	}
 	if err := m.formation.Abandon(gone); err != nil {
 		return err
 	}
 	if m.Drive(); m.failed {
-		return errors.New("the disk failed: nobody knows whether it was written")
+		return errors.New("the disk failed while the decision was being saved")
 	}
 	m.publish()
 	return nil

@@ -68,11 +68,11 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	var what string
 	switch m, isMember := v.Membership.Member(id); {
 	case peer.Epoch < last.run.Epoch:
-		what = fmt.Sprintf("its epoch is %d, but epoch %d was met", peer.Epoch, last.run.Epoch)
+		what = fmt.Sprintf("its epoch is %d, but it has connected with epoch %d before", peer.Epoch, last.run.Epoch)
 	case !peer.Follows(last.run):
-		what = fmt.Sprintf("its epoch is %d, and its epoch %d is not the one that was met", peer.Epoch, last.run.Epoch)
+		what = fmt.Sprintf("its epoch is %d, and its epoch %d differs from the one that has connected before", peer.Epoch, last.run.Epoch)
 	case last.copiedBoot != "" && slices.Contains(peer.Boots, last.copiedBoot):
-		what = fmt.Sprintf("its epoch is %d, and an earlier run still answered when it had begun", peer.Epoch)
+		what = fmt.Sprintf("its epoch is %d, and it started while an earlier process with that disk was still running", peer.Epoch)
 	case isMember && peer.Run().Boot != last.movedBoot && !strings.EqualFold(v.Addr(m), peer.Self.PeerAddr):
 		return wire.RefusedMoving, fmt.Sprintf("its address was %s before; this member is checking whether it has left that address", v.Addr(m))
 	default:

@@ -81,7 +81,7 @@ func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStor
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)
 	if !ok {
-		return errors.New("the member's log does not know the member")
+		return errors.New("this member is missing from the membership in its own log")
 	}
 	next := r.State
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
