@@ -138,6 +138,12 @@ func peerJoining(t *testing.T) server.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	s := newStranger(t, c, "n4", nil)
 	letIn(t, c, s)
+	// A member may dial n4 just before it lists n4 as a member. A real node would refuse
+	// that connection, but the mock accepts it.
+	time.Sleep(time.Second)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.Cut(name, "n4")
+	}
 	time.Sleep(10 * time.Second)
 	a := askFor(t, c, "n1", "peer_joining")
 	return only(a, func(r event.Reason) bool { return r.Code == "peer_joining" || r.Code == "not_active" })
