@@ -158,7 +158,7 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 		return nil, err
 	}
 	switch r := c.request.(type) {
-	case nil:
+	case nil: // a put, which is decoded into c.put without protobuf
 		return a.runPut(c.put)
 	case *pb.DeleteRangeRequest:
 		return a.runDelete(r)
@@ -180,57 +180,6 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 
 // header returns the header of a response to a request that changes no keys.
 func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: a.baseRevision} }
-
-// putReply holds the response of a put and its header in one allocation.
-type putReply struct {
-	resp   pb.PutResponse
-	header pb.ResponseHeader
-}
-
-func (a *applier) runPut(p put) (*pb.PutResponse, error) {
-	if err := a.checkLease(p.lease); err != nil {
-		return nil, err
-	}
-	return a.put(p)
-}
-
-// put writes one version. It returns [ErrKeyNotFound], and writes nothing, if the
-// request refers to the previous version and there is none. The response is nil if it
-// is not wanted.
-func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
-	refers := p.ignoreValue || p.ignoreLease
-	prev, exists, err := a.latest(p.key, refers || p.prevKV && a.wanted)
-	if err != nil {
-		return nil, err
-	}
-	if refers && !exists {
-		return nil, ErrKeyNotFound
-	}
-	value, lease := p.value, p.lease
-	if p.ignoreValue {
-		value = a.pending.arena.clone(prev.Value)
-		a.pending.extraBytes += len(value)
-	}
-	if p.ignoreLease {
-		lease = prev.Lease
-	}
-	if a.wanted {
-		r := &putReply{}
-		r.header.Revision = a.baseRevision + 1
-		r.resp.Header = &r.header
-		if p.prevKV && exists {
-			r.resp.PrevKv = prev.KeyValue()
-		}
-		resp = &r.resp
-	}
-	m := mvcc.Meta{Create: a.baseRevision + 1, Version: 1, Lease: lease}
-	if exists {
-		m.Create, m.Version = prev.Create, prev.Version+1
-	}
-	a.moveAttachment(p.key, prev.Lease, lease)
-	a.counters.puts.Add(1)
-	return resp, a.write(p.key, value, m)
-}
 
 // latest returns the newest version of key, and whether the key exists. If whole is
 // false, only its Meta is set.

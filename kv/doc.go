@@ -82,7 +82,7 @@
 //
 //   - store.go: open, read, write and close a store
 //   - command.go, applier.go: how commands are encoded and applied
-//   - txn.go, range.go, stream.go, deleterange.go, lease.go, alarm.go, auth.go: the requests
+//   - put.go, txn.go, range.go, stream.go, deleterange.go, lease.go, alarm.go, auth.go: the requests
 //   - batch.go, state.go: what one Apply call writes to Pebble
 //   - snapshot.go: copies of the whole store for other members
 //   - export.go, import.go, restore.go: snapshot files in etcd's format; backup.go: in muster's first format

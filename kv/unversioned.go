@@ -93,18 +93,6 @@ func (u *unversioned) reset() {
 	u.accept()
 }
 
-// getUnversioned returns a record as the current command sees it. The value must
-// not be modified.
-func (a *applier) getUnversioned(key []byte) (value []byte, ok bool, err error) {
-	if v, ok := a.unversioned.values[string(key)]; ok {
-		return v, v != nil, nil
-	}
-	if a.unversioned.isDeleted(key) {
-		return nil, false, nil
-	}
-	return readUnversioned(a.DB, key)
-}
-
 // readUnversioned returns a record as of the last commit.
 func readUnversioned(db pebble.Reader, key []byte) (value []byte, ok bool, err error) {
 	v, closer, err := db.Get(key)

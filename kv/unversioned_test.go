@@ -146,3 +146,15 @@ func TestDeletedRanges(t *testing.T) {
 		check("after the commit")
 	}
 }
+
+// getUnversioned returns a record as the current command sees it. The value must
+// not be modified.
+func (a *applier) getUnversioned(key []byte) (value []byte, ok bool, err error) {
+	if v, ok := a.unversioned.values[string(key)]; ok {
+		return v, v != nil, nil
+	}
+	if a.unversioned.isDeleted(key) {
+		return nil, false, nil
+	}
+	return readUnversioned(a.DB, key)
+}
