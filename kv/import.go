@@ -51,8 +51,8 @@ func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, p
 		return cmp.Or(a.start(), write(), a.commit(new(st)), a.finish(), ctx.Err())
 	}
 	var last etcdsnap.Position
-	for size := int64(0); ; size += importBatchBytes {
-		progress(int(min(99, 100*size/f.Size)))
+	for size, count := int64(0), int64(0); ; size += importBatchBytes {
+		progress(int(min(99, 100*count/f.Entries)))
 		changes, err := f.Changes(last, importBatchBytes)
 		if err != nil {
 			return err
@@ -60,7 +60,7 @@ func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, p
 		if len(changes) == 0 {
 			break
 		}
-		last = changes[len(changes)-1].Position()
+		last, count = changes[len(changes)-1].Position(), count+int64(len(changes))
 		err = batch(func() error { return a.importChanges(changes) })
 		if err == nil && size%s.opt.MemTableBytes < importBatchBytes {
 			err = s.flush(d) // on a full disk this fails, where further writes would wait forever

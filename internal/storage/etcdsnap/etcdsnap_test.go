@@ -158,3 +158,16 @@ func TestRandomDamageGivesOneLine(t *testing.T) {
 		t.Errorf("only %d of 1000 flipped bits were noticed", noticed)
 	}
 }
+
+// etcd would use a remaining time for every later renewal, and so expire the lease early.
+func TestEtcdSeesNoRemainingTime(t *testing.T) {
+	path, _, _ := sample(t)
+	db, err := bolt.Open(path, 0, nil)
+	must(t, err)
+	must(t, cmp.Or(db.Update(func(tx *bolt.Tx) error {
+		return tx.Bucket([]byte(metaBucket)).Put([]byte(appliedIndexKey), make([]byte, 8)) // as etcdutl does
+	}), db.Close()))
+	if st, _, err := readAll(path); err != nil || st.Leases[0] != (Lease{ID: 1, TTL: 60}) {
+		t.Errorf("leases %v, %v; want no remaining time", st.Leases, err)
+	}
+}

@@ -11,6 +11,10 @@
 //	authUsers  name → authpb.User
 //	authRoles  name → authpb.Role
 //
+// The remaining time of leases is written to a bucket that etcd ignores. etcd's own field
+// for it is unsafe: unless lease checkpoints are enabled, etcd never resets the field, and
+// each renewal then extends the lease by that time instead of its TTL.
+//
 // The buckets about members are written empty and are not read, because a restored
 // cluster has its own members.
 //
@@ -36,6 +40,11 @@ type State struct {
 	Alarms    []*pb.AlarmMember
 	Auth      Auth
 }
+
+// MigrationAlarm is the member ID of the alarm by which a migration stops the writes of the
+// old cluster. It is "muster" in ASCII. This alarm is neither written to a snapshot nor read
+// from one, because the data is intact.
+const MigrationAlarm = 0x6d7573746572
 
 // Lease is a lease. Its times are in seconds.
 type Lease struct {
@@ -106,9 +115,12 @@ const (
 	userBucket  = "authUsers"
 	roleBucket  = "authRoles"
 
+	remainingBucket = "musterLeaseRemaining" // lease ID → seconds (8, BE)
+
 	scheduledCompactionKey = "scheduledCompactRev"
 	finishedCompactionKey  = "finishedCompactRev"
 	storageVersionKey      = "storageVersion"
+	appliedIndexKey        = "consistent_index" // only etcd and etcdutl write it
 	authEnabledKey         = "authEnabled"
 	authRevisionKey        = "authRevision"
 )

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/coreos/go-semver/semver"
@@ -23,8 +24,9 @@ import (
 // it into memory, and pages that were read stay resident while it is open.
 type File struct {
 	State
-	Size int64 // in bytes
-	path string
+	Size    int64 // in bytes
+	Entries int64 // approximate number of changes, for showing progress
+	path    string
 }
 
 // Open reads the state of a snapshot, or of the database of a stopped etcd. It does not
@@ -37,7 +39,7 @@ func Open(path string) (*File, error) {
 	defer raw.Close()
 	f := &File{Size: size, path: path}
 	return f, f.view(func(tx *bolt.Tx) error {
-		if err := checkPages(tx, raw, size); err != nil {
+		if f.Entries, err = checkPages(tx, raw, size); err != nil {
 			return err
 		}
 		if tx.Bucket([]byte(keyBucket)) == nil || tx.Bucket([]byte(metaBucket)) == nil {
@@ -93,15 +95,21 @@ func (st *State) readRevisions(tx *bolt.Tx) error {
 }
 
 func (st *State) readLeasesAndAlarms(tx *bolt.Tx) error {
-	return cmp.Or(
-		each(tx, leaseBucket, func(_, value []byte) error {
+	fromMuster := get(tx, metaBucket, appliedIndexKey) == nil // etcd keeps an outdated remainingBucket
+	err := cmp.Or(
+		each(tx, leaseBucket, func(id, value []byte) error {
 			var l leasepb.Lease
 			err := proto.Unmarshal(value, &l)
+			if b := get(tx, remainingBucket, string(id)); fromMuster && len(b) == 8 {
+				l.RemainingTTL = int64(binary.BigEndian.Uint64(b))
+			}
 			st.Leases = append(st.Leases, Lease{l.ID, l.TTL, l.RemainingTTL})
 			return err
 		}),
 		each(tx, alarmBucket, func(key, _ []byte) error { return appendDecoded(&st.Alarms, &pb.AlarmMember{}, key) }),
 	)
+	st.Alarms = slices.DeleteFunc(st.Alarms, func(a *pb.AlarmMember) bool { return a.MemberID == MigrationAlarm })
+	return err
 }
 
 func (a *Auth) read(tx *bolt.Tx) error {

@@ -83,9 +83,10 @@ func Verify(path string) error {
 // checkPages checks that the pages of each bucket form a tree inside the file. bbolt
 // would follow a cycle until it runs out of memory. Its own Tx.Check is not safe for
 // damaged files, because it runs in a goroutine that a memory fault can crash.
-func checkPages(tx *bolt.Tx, f *os.File, size int64) error {
+// checkPages returns the number of entries in all pages.
+func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) {
 	if tx.Size() > size {
-		return damaged("the file is incomplete: it has %d of %d bytes", size, tx.Size())
+		return 0, damaged("the file is incomplete: it has %d of %d bytes", size, tx.Size())
 	}
 	pageSize := int64(tx.DB().Info().PageSize)
 	seen := make([]bool, tx.Size()/pageSize)
@@ -106,6 +107,7 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) error {
 			}
 			flags, count := binary.NativeEndian.Uint16(header[8:]), int(binary.NativeEndian.Uint16(header[10:]))
 			if flags == leafFlag {
+				entries += int64(count)
 				continue
 			}
 			elements := make([]byte, count*elementLen)
@@ -118,8 +120,8 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) error {
 		}
 		return nil
 	}
-	if err := checkTree(nil, tx.Cursor().Bucket()); err != nil {
-		return err
+	if err = checkTree(nil, tx.Cursor().Bucket()); err == nil {
+		err = tx.ForEach(checkTree)
 	}
-	return tx.ForEach(checkTree)
+	return entries, err
 }

@@ -125,7 +125,7 @@ func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
 
 // write creates all buckets, and fills those that hold no keys.
 func (st State) write(tx *bolt.Tx) (err error) {
-	for _, name := range []string{keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, "cluster", "members", "members_removed"} {
+	for _, name := range []string{keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket, "cluster", "members", "members_removed"} {
 		if _, err := tx.CreateBucket([]byte(name)); err != nil {
 			return err
 		}
@@ -143,10 +143,16 @@ func (st State) write(tx *bolt.Tx) (err error) {
 		put(metaBucket, []byte(finishedCompactionKey), compacted)
 	}
 	for _, l := range st.Leases {
-		put(leaseBucket, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), encode(&leasepb.Lease{ID: l.ID, TTL: l.TTL, RemainingTTL: l.Remaining}))
+		id := binary.BigEndian.AppendUint64(nil, uint64(l.ID))
+		put(leaseBucket, id, encode(&leasepb.Lease{ID: l.ID, TTL: l.TTL}))
+		if l.Remaining > 0 {
+			put(remainingBucket, id, binary.BigEndian.AppendUint64(nil, uint64(l.Remaining)))
+		}
 	}
 	for _, a := range st.Alarms {
-		put(alarmBucket, encode(a), nil)
+		if a.MemberID != MigrationAlarm {
+			put(alarmBucket, encode(a), nil)
+		}
 	}
 	if st.Auth.Enabled {
 		put(authBucket, []byte(authEnabledKey), []byte{1})
