@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/migration"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -28,7 +28,7 @@ func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 		switch {
 		case a.GetAlarm() == pb.AlarmType_NOSPACE:
 			key = "alarm_nospace"
-		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == migration.AlarmMember:
+		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == etcdsnap.MigrationAlarm:
 			key = "migrated_away"
 		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == 0:
 			key = "alarm_corrupt:unknown"

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"slices"
@@ -34,7 +35,7 @@ every change, at the same revision. It serves reads and refuses writes until you
 
 --cacert, --cert, --key, --user and --password apply to both clusters; the user needs the
 role root. If muster uses TLS, write https:// before --endpoint. The members store the
-credentials for etcd until the migration ends. Repeat the command to replace them.`,
+credentials for etcd in their data directories. Repeat the command to replace them.`,
 		Args: noArgs,
 	}
 	etcd := client.NewEtcd(cmd.Flags(), "from")
@@ -45,12 +46,21 @@ credentials for etcd until the migration ends. Repeat the command to replace the
 		if err != nil {
 			return err
 		}
+		if (source.Key != "" || source.Password != "") && slices.ContainsFunc(s.Endpoints, isPlainRemote) {
+			fmt.Fprintln(a.err, "warning: the credentials for etcd are sent to muster without TLS")
+		}
 		st, err := a.changeMigration(ctx, s, "", source, func(st migration.Status) bool { return *noWait || st.Phase != migration.Copying })
 		if err != nil {
 			return err
 		}
 		return s.printMigration(st)
 	})
+}
+
+// isPlainRemote reports whether requests to an endpoint leave this machine without TLS.
+func isPlainRemote(endpoint string) bool {
+	host, _, _ := net.SplitHostPort(endpoint)
+	return !strings.HasPrefix(endpoint, "https://") && host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
 // migrationCommand is clientCommand for commands whose certificates may be meant for etcd
@@ -97,8 +107,9 @@ func (a *app) migrateFinishCommand() *cobra.Command {
 both sides hold the same data, and open muster for writes. Then point the clients at
 muster, and stop etcd.
 
-With --stop-writes, etcd refuses writes from then on, so none can be lost. Without it,
-stop the clients first: a later write to etcd does not reach muster.
+With --stop-writes, etcd refuses all writes of keys from then on. Without it, stop the
+clients first: a later write to etcd does not reach muster. In both cases etcd still renews
+leases, so move the clients within --lease-grace.
 
 If the migration can't be finished, etcd takes writes again and muster keeps following.
 The leader continues if you interrupt this command.`,
@@ -185,7 +196,7 @@ func (s *session) printMigration(st migration.Status) error {
 			migration.Copying: "muster refuses reads and writes until it has the whole snapshot",
 			record.Following:  "muster serves reads; `muster migrate finish` opens it for writes",
 			record.Finishing:  "muster takes writes as soon as it has etcd's last revision",
-			record.Finished:   "muster takes writes; point the clients at it, and stop etcd",
+			record.Finished:   "muster takes writes; point the clients at it and stop etcd now, before leases expire",
 			record.Aborted:    "muster is read-only; `muster migrate --from ENDPOINTS` continues",
 		}[st.Phase])
 		if st.Phase == migration.None {
@@ -198,7 +209,7 @@ func (s *session) printMigration(st migration.Status) error {
 		line(st.Agrees, "agrees", "yes, compared at revision %d", st.Compared)
 		line(st.Difference != "", "agrees", "no: %s", st.Difference)
 		line(!st.Agrees && st.Difference == "", "agrees", "not compared yet")
-		line(st.Stopped && st.Phase != record.Finishing, "etcd", "refuses writes (alarm CORRUPT)")
+		line(st.Stopped && st.Phase != record.Finishing, "etcd", "refuses writes (alarm CORRUPT) until `etcdctl alarm disarm`")
 		line(!st.Stopped && st.Phase == record.Finished, "etcd", "still takes writes, which no longer reach muster")
 		line(st.Activity != "", "activity", "%s", st.Activity)
 		line(st.Problem != "", "problem", "%s", st.Problem)

@@ -40,6 +40,7 @@ func TestMigrate(t *testing.T) {
 		{target, "put a 3 -o json", exit.OK, `"revision": 4`},
 		{target, "migrate finish", exit.OK, "finished"},
 		{target, "migrate abort", exit.Failed, "the migration is finished"},
+		{target, "migrate back --stop-writes --to " + source, exit.Failed, "it has an alarm"},
 		{other, "put unrelated 1", exit.OK, ""},
 		{target, "migrate back --stop-writes --to " + other, exit.Failed, "etcd and muster differ"},
 		{target, "put a 4", exit.OK, ""},

@@ -1,10 +1,12 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -14,10 +16,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
 // errCannotRepeat is wrapped by errors about changes that etcd's API can't repeat.
-var errCannotRepeat = errors.New("etcd can't repeat a change")
+var errCannotRepeat = errors.New("a change made in muster can't be copied to etcd")
 
 // Back brings an etcd that was restored from a snapshot of muster up to date. It repeats
 // each revision as one transaction, so that etcd assigns the same number. Nothing else may
@@ -33,11 +36,14 @@ func Back(ctx context.Context, from, to record.Cluster, options record.Switch, r
 			err = fmt.Errorf("%w; restore etcd from a new snapshot of muster, and try again", err)
 			break
 		}
-		if err == nil || errors.Is(err, errSameCluster) || ctx.Err() != nil {
+		if err == nil || errors.Is(err, errSameCluster) || errors.Is(err, errAlarm) || ctx.Err() != nil {
 			break
 		}
 		report("retrying: " + err.Error())
 		_ = sleep(ctx, checkInterval)
+	}
+	if err != nil && b.stoppedBefore { // that call may have succeeded, so etcd may be in use
+		return 0, fmt.Errorf("%w; an earlier run has stopped muster's writes, and `etcdctl alarm disarm` resumes them", err)
 	}
 	if err != nil && b.stopped {
 		if rerr := resume(context.WithoutCancel(ctx), from); rerr != nil {
@@ -47,7 +53,10 @@ func Back(ctx context.Context, from, to record.Cluster, options record.Switch, r
 	return revision, err
 }
 
-var errSameCluster = errors.New("--to and --endpoint name the same cluster")
+var (
+	errSameCluster = errors.New("--to and --endpoint name the same cluster")
+	errAlarm       = errors.New("etcd refuses writes because it has an alarm; check `etcdctl alarm list`, then run `etcdctl alarm disarm`")
+)
 
 // resume lets a cluster take writes again.
 func resume(ctx context.Context, c record.Cluster) error {
@@ -61,12 +70,13 @@ func resume(ctx context.Context, c record.Cluster) error {
 
 // back is the state of a call of Back.
 type back struct {
-	options      record.Switch
-	report       func(activity string)
-	muster, etcd *remote
-	copied       atomic.Int64 // etcd's revision
-	compared     comparison
-	stopped      bool // muster's writes may have been stopped
+	options       record.Switch
+	report        func(activity string)
+	muster, etcd  *remote
+	copied        atomic.Int64 // etcd's revision
+	compared      comparison
+	stopped       bool // this call may have stopped muster's writes
+	stoppedBefore bool // an earlier call has stopped them
 }
 
 func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int) (last int64, err error) {
@@ -85,6 +95,13 @@ func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return b.keepLeases(ctx) })
+	group.Go(func() (err error) { // a watch would not notice a member that stops responding
+		for err == nil {
+			_ = sleep(ctx, time.Second)
+			_, err = b.muster.revision(ctx)
+		}
+		return err
+	})
 	group.Go(func() error {
 		if err := b.checkCopy(ctx); err != nil {
 			return err
@@ -109,6 +126,16 @@ func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int
 // checkCopy checks that etcd holds an earlier revision of muster, before anything is
 // written to it.
 func (b *back) checkCopy(ctx context.Context) error {
+	alarms, err := b.muster.alarms(ctx)
+	if err != nil {
+		return err
+	}
+	if !b.stopped {
+		b.stoppedBefore = slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.MemberID == etcdsnap.MigrationAlarm })
+	}
+	if alarms, err = b.etcd.alarms(ctx); err != nil || len(alarms) > 0 {
+		return cmp.Or(err, errAlarm)
+	}
 	revision, err := b.etcd.revision(ctx)
 	if err != nil {
 		return err

@@ -60,8 +60,8 @@ func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 // checkNewCluster returns an error unless the store is empty and all members can apply the
 // steps of a migration.
 func (m *Migrator) checkNewCluster(ctx context.Context) error {
-	if m.revision() > 1 || len(m.Store.Leases()) > 0 {
-		return refusedf("this cluster already has keys or leases, or has had some; a migration needs a new cluster")
+	if m.revision() > 1 || len(m.Store.Leases()) > 0 || m.Store.Auth().Revision() > 1 {
+		return refusedf("this cluster has or had keys, leases, users or roles; a migration needs a new cluster")
 	}
 	for _, member := range m.Node.Status().Members {
 		if _, err := m.Node.Ask(ctx, member.ID, []byte{RequestType}); err != nil {
@@ -79,6 +79,8 @@ func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
 		return err
 	case r.Phase == "", r.Phase == record.Aborted:
 		return errNotStarted
+	case !r.Copied:
+		return refusedf("the cluster is still copying the snapshot of etcd; `muster migrate status` shows the progress")
 	}
 	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
 	// If an earlier attempt has stopped the writes, they must stay stopped.

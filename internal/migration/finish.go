@@ -9,17 +9,21 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
-// AlarmMember is the member ID of the alarm that stops the writes of a source. It is
-// "muster" in ASCII.
-const AlarmMember = 0x6d7573746572
-
-// setAlarm raises or clears the alarm CORRUPT. It is the only way to stop all writes through
-// etcd's API: NOSPACE still allows deletes and lets leases expire. Reads and watches continue.
+// setAlarm raises or clears the alarm CORRUPT. It is the only way to stop all writes of keys through
+// etcd's API: NOSPACE still allows deletes and lets leases expire. Reads, watches,
+// keep-alives and changes of users continue.
 func (r *remote) setAlarm(ctx context.Context, action pb.AlarmRequest_AlarmAction) error {
-	_, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: AlarmMember, Alarm: pb.AlarmType_CORRUPT})
+	_, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: etcdsnap.MigrationAlarm, Alarm: pb.AlarmType_CORRUPT})
 	return err
+}
+
+// alarms returns the raised alarms.
+func (r *remote) alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
+	resp, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+	return resp.GetAlarms(), err
 }
 
 // catchUp waits until copied returns at least the revision that the source has now.
@@ -45,10 +49,11 @@ type switchover struct {
 // run returns the source's last revision when its writes have ended and both sides hold the
 // same data.
 func (s switchover) run(ctx context.Context) (int64, error) {
-	// Do the slow work while clients can still write. The second round has only what
-	// changed during the first.
-	for range 2 {
-		if err := s.round(ctx, false); err != nil {
+	// Do the slow work while clients can still write. Each round compares only the keys
+	// that changed during the previous one. If the copy can't keep up, writes never stop.
+	for rounds, lag := 0, time.Duration(0); rounds < 2 || lag > maxLag; rounds++ {
+		var err error
+		if lag, err = s.round(ctx, false); err != nil {
 			return 0, err
 		}
 	}
@@ -57,7 +62,7 @@ func (s switchover) run(ctx context.Context) (int64, error) {
 		if err != nil {
 			return 0, err
 		}
-		if err := s.round(ctx, true); err != nil {
+		if _, err := s.round(ctx, true); err != nil {
 			return 0, err
 		}
 		if after, err := s.endWrites(ctx, 0); err != nil || after == before {
@@ -66,13 +71,19 @@ func (s switchover) run(ctx context.Context) (int64, error) {
 	}
 }
 
-func (s switchover) round(ctx context.Context, last bool) error {
+// maxLag is how far the copy may be behind when the source's writes are stopped.
+const maxLag = 2 * time.Second
+
+// round waits for the copy to catch up, and calls synchronize. It returns how long it waited.
+func (s switchover) round(ctx context.Context, last bool) (lag time.Duration, err error) {
 	s.report("catching up")
+	start := time.Now()
 	if err := catchUp(ctx, s.source, s.copied); err != nil {
-		return err
+		return 0, err
 	}
+	lag = time.Since(start)
 	s.report("comparing both sides")
-	return s.synchronize(ctx, last)
+	return lag, s.synchronize(ctx, last)
 }
 
 // endWrites stops the source's writes, or waits until there was none for the time quiet.

@@ -55,7 +55,7 @@ func TestMigration(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	migrate("--no-wait --from=" + old.urls())
+	migrate("--from=" + old.urls())
 	create(*objects / 2)
 	start := time.Now()
 	migrate("finish --stop-writes")

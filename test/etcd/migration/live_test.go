@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/musterhq/muster/internal/migration"
+	"github.com/musterhq/muster/internal/storage/etcdsnap"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
@@ -41,7 +41,7 @@ func startWriter(t *testing.T, client *clientv3.Client) *writer {
 				w.acknowledged[key] = resp.Header.Revision
 				w.revision.Store(resp.Header.Revision)
 			}
-			time.Sleep(5 * time.Millisecond) // limits the load
+			time.Sleep(10 * time.Millisecond) // limits the load
 		}
 	})
 	return w
@@ -185,11 +185,11 @@ func TestLeaseExpiresOnlyAfterTheSwitch(t *testing.T) {
 	t.Parallel()
 	ctx, etcd, muster := t.Context(), start(t, etcdKind(), 1), start(t, system.Muster, 1)
 	source, target := etcd.client(""), muster.client("")
-	lease := get(source.Grant(ctx, 6))(t).ID
+	lease := get(source.Grant(ctx, 9))(t).ID
 	renewals := get(source.KeepAlive(ctx, lease))(t)
 	get(source.Put(ctx, "lock", "", clientv3.WithLease(lease)))(t)
 	muster.muster("migrate", "--from="+etcd.list())
-	for range 5 { // one every two seconds
+	for range 5 { // one every three seconds
 		<-renewals
 	}
 	if out := muster.muster("migrate", "finish", "--stop-writes", "--lease-grace=0s"); !strings.Contains(out, "compared at revision 2") {
@@ -198,6 +198,8 @@ func TestLeaseExpiresOnlyAfterTheSwitch(t *testing.T) {
 	if got := events(t, target.Watch(ctx, "lock", clientv3.WithRev(3)), 2, 3); !strings.HasPrefix(got[0], "DELETE") {
 		t.Errorf("got %q, want the expiry of the lease", got)
 	}
+	muster.restore(etcd.save()) // a last backup of etcd must not keep the alarm
+	putMany(t, muster.client(""), "k%d", 1)
 }
 
 // If the switch fails after it has stopped etcd's writes, etcd must take writes again.
@@ -205,7 +207,7 @@ func TestFailedFinishResumesWrites(t *testing.T) {
 	t.Parallel()
 	etcd, muster := start(t, etcdKind(), 1), start(t, system.Muster, 1)
 	muster.muster("migrate", "--from="+etcd.list())
-	etcd.raiseAlarm(migration.AlarmMember, pb.AlarmType_CORRUPT) // as the switch does
+	etcd.raiseAlarm(etcdsnap.MigrationAlarm, pb.AlarmType_CORRUPT) // as the switch does
 	must(t, etcd.Members[0].Stop())
 	out, err := exec.Command(muster.Members[0].Binary(), "migrate", "finish", "--stop-writes", "--wait=1s", "--endpoint="+muster.list()).CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "timed out") {
