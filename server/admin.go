@@ -240,10 +240,10 @@ func (s *Server) plan(ctx context.Context, r *http.Request) (any, error) {
 	}
 	leader, ok := st.Member(st.Leader)
 	if !ok || leads(st) || isSet(r, "forwarded") {
-		return nil, fmt.Errorf("%w: only a leader can say what comes next", muster.ErrNotLeader)
+		return nil, fmt.Errorf("%w: only the leader knows the next membership change", muster.ErrNotLeader)
 	}
 	if err := s.askMember(ctx, leader.Member, "/v1/plan?forwarded=1&if="+url.QueryEscape(suppose), &forecast); err != nil {
-		return nil, fmt.Errorf("the leader, %s, was asked: %w", leader.Name, err)
+		return nil, fmt.Errorf("forward the request to the leader %s: %w", leader.Name, err)
 	}
 	return forecast, nil
 }

@@ -36,10 +36,10 @@ func autoTLS(dataDir string, hosts []string, now time.Time) (cert, key string, e
 	// If the process ends between these two writes, the pair doesn't match and is
 	// replaced at the next start.
 	if err := os.WriteFile(key, keyPEM, 0o600); err != nil {
-		return "", "", fmt.Errorf("keep the certificate's key (--auto-tls): %w", err)
+		return "", "", fmt.Errorf("save the certificate's key (--auto-tls): %w", err)
 	}
 	if err := os.WriteFile(cert, certPEM, 0o644); err != nil { //nolint:gosec // a certificate is public
-		return "", "", fmt.Errorf("keep the certificate (--auto-tls): %w", err)
+		return "", "", fmt.Errorf("save the certificate (--auto-tls): %w", err)
 	}
 	return cert, key, nil
 }

@@ -77,7 +77,7 @@ func (s *Server) checkHashes() {
 		s.log.Warn("the members' data could not be compared", "err", err)
 	}
 	for _, id := range differ {
-		s.log.Error("a member holds other data than the others", "member", id.String())
+		s.log.Error("a member's data differs from that of the other members", "member", id.String())
 		m, _ := s.node.Status().Member(id)
 		s.raise(ctx, pb.AlarmType_CORRUPT, cmp.Or(m.Alias, id))
 	}

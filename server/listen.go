@@ -52,7 +52,7 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 					return nil, fmt.Errorf("%w: %s %s: there is no certificate to speak TLS with; give --tls-cert and --tls-key, or --auto-tls", muster.ErrConfig, what, a)
 				}
 			default:
-				return nil, fmt.Errorf("%w: %s %q: want host:port, or one after http://, https://, unix:// or unixs://", muster.ErrConfig, what, a)
+				return nil, fmt.Errorf("%w: %s %q: want host:port, or a URL that starts with http://, https://, unix:// or unixs://", muster.ErrConfig, what, a)
 			}
 		}
 		switch {

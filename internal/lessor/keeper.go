@@ -158,7 +158,7 @@ func (k *Keeper) propose(ctx context.Context, command []byte) error {
 	}
 	reply, ok := result.(kv.Reply)
 	if !ok {
-		return fmt.Errorf("leases: the result of the command is a %T", result)
+		return fmt.Errorf("a lease command returned the unexpected type %T", result)
 	}
 	return reply.Err
 }

@@ -20,7 +20,7 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 	case !v.InCluster():
 		return nil, ErrNotMember
 	case len(question) > wire.MaxQuestion:
-		return nil, fmt.Errorf("%w: a question of %d bytes, at most %d", ErrTooLarge, len(question), wire.MaxQuestion)
+		return nil, fmt.Errorf("%w: the request has %d bytes, but the limit is %d", ErrTooLarge, len(question), wire.MaxQuestion)
 	case to == v.Status.Self.ID:
 		return n.answerResult(to, n.answerQuestion(ctx, to, question))
 	}
@@ -39,7 +39,7 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 	case errors.Is(err, transport.ErrNoPeer):
 		return nil, fmt.Errorf("%w: %s is not a member of this cluster", ErrRefused, to)
 	case refused && refusal.Code == wire.RefusedMalformed:
-		return nil, fmt.Errorf("%w: %s runs an older release, which takes no questions", ErrRefused, to)
+		return nil, fmt.Errorf("%w: %s runs an older release, which does not support such requests", ErrRefused, to)
 	}
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
 }

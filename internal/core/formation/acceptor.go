@@ -103,7 +103,7 @@ func (f *Formation) checkMayFound() (code, why string) {
 	case f.cfg.Mode == Single:
 		return codeSingle, "this node was started with --single and founds a cluster alone"
 	case f.pinned():
-		return codePinned, fmt.Sprintf("this node's pin says that it was in cluster %s, so it founds no other", f.cfg.Pin)
+		return codePinned, fmt.Sprintf("this node's pin file says that the node was in cluster %s, so it founds no other", f.cfg.Pin)
 	case f.seesCluster():
 		return codeCluster, "this node sees a cluster with that name and will join it instead of founding another"
 	case f.genesisUnreadable():

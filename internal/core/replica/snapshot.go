@@ -63,7 +63,7 @@ func (r *Replica) SnapshotTaken(s *raftpb.Snapshot) {
 // the applied index.
 func (r *Replica) SnapshotMeta(index uint64) (*raftpb.Snapshot, error) {
 	if index != r.applied {
-		return nil, fmt.Errorf("snapshot at index %d, but index %d is applied", index, r.applied)
+		return nil, fmt.Errorf("the snapshot is at index %d, but the applied index is %d", index, r.applied)
 	}
 	term, err := r.storage.Term(index)
 	if err != nil {

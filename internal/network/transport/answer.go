@@ -55,7 +55,7 @@ func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 		case kind == wire.KindGivenUp:
 			a.cancel(q.Number)
 		default:
-			return fmt.Errorf("read questions: %w: kind %d", wire.ErrCorruptFrame, kind)
+			return fmt.Errorf("read requests of a peer: %w: unexpected frame kind %d", wire.ErrCorruptFrame, kind)
 		}
 	}
 }

@@ -131,7 +131,7 @@ func (q *questionConn) ask(ctx context.Context, question []byte) (a wire.Answer,
 		}
 	case <-ctx.Done():
 		_ = q.writeFrame(wire.AppendGivenUp(nil, number)) // so that the peer can stop its work
-		return wire.Answer{}, true, fmt.Errorf("%s: asked, and no answer: %w", q.addr, context.Cause(ctx))
+		return wire.Answer{}, true, fmt.Errorf("%s did not respond to the request: %w", q.addr, context.Cause(ctx))
 	}
 }
 
@@ -150,7 +150,7 @@ func (q *questionConn) readAnswers() error {
 		case err != nil:
 			return fmt.Errorf("%s: connection lost: %w", q.addr, err)
 		case kind != wire.KindAnswer:
-			return fmt.Errorf("%s: %w: kind %d, want an answer", q.addr, wire.ErrCorruptFrame, kind)
+			return fmt.Errorf("%s: %w: got a frame of kind %d instead of a response", q.addr, wire.ErrCorruptFrame, kind)
 		case len(payload) == 0: // a keep-alive frame
 			continue
 		}

@@ -111,7 +111,7 @@ func (f *frameReader) next(limit int) ([]byte, error) {
 		return nil, err
 	}
 	if kind != wire.KindMessages {
-		return nil, fmt.Errorf("%w: kind %d on a messages connection", wire.ErrCorruptFrame, kind)
+		return nil, fmt.Errorf("%w: unexpected frame kind %d on a connection for Raft messages", wire.ErrCorruptFrame, kind)
 	}
 	return payload, nil
 }

@@ -135,7 +135,7 @@ func (out *Batch) add(tag byte, item []byte) error {
 			return fmt.Errorf("%w: forward: %w", ErrCorruptBatch, err)
 		}
 		if len(f.Cmds) == 0 || !oneGroup {
-			return fmt.Errorf("%w: a forward is one group of commands", ErrCorruptBatch)
+			return fmt.Errorf("%w: forwarded commands must have consecutive numbers", ErrCorruptBatch)
 		}
 		out.Forwards = append(out.Forwards, f)
 	case itemReject:
@@ -146,12 +146,12 @@ func (out *Batch) add(tag byte, item []byte) error {
 		r.First.Origin = cluster.NodeID(binary.LittleEndian.Uint64(item))
 		r.First.Seq = binary.LittleEndian.Uint64(item[8:])
 		if r.Count == 0 || r.Count > MaxFrame {
-			return fmt.Errorf("%w: reject of %d commands", ErrCorruptBatch, r.Count)
+			return fmt.Errorf("%w: invalid count %d of rejected commands", ErrCorruptBatch, r.Count)
 		}
 		out.Rejects = append(out.Rejects, r)
 	case itemStall:
 		if len(item) != 16 {
-			return fmt.Errorf("%w: stall report of %d bytes", ErrCorruptBatch, len(item))
+			return fmt.Errorf("%w: the report of a stalled disk has the invalid length %d", ErrCorruptBatch, len(item))
 		}
 		out.Stall = &Stall{Log: binary.LittleEndian.Uint64(item), Apply: binary.LittleEndian.Uint64(item[8:])}
 	default:

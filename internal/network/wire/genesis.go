@@ -43,7 +43,7 @@ func DecodeGenesis(b []byte) (Genesis, error) {
 	}
 	for i, f := range g.Founders {
 		if f.Incarnation.IsZero() || f.NodeID != f.Incarnation.NodeID() {
-			return Genesis{}, fmt.Errorf("decode genesis: founder %d: node ID %s is not that of its incarnation", i, f.NodeID)
+			return Genesis{}, fmt.Errorf("decode genesis: founder %d: node ID %s does not match the ID of its data directory", i, f.NodeID)
 		}
 		if i > 0 && g.Founders[i-1].Incarnation.Compare(f.Incarnation) >= 0 {
 			return Genesis{}, fmt.Errorf("decode genesis: founders are not sorted or not distinct")

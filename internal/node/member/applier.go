@@ -144,7 +144,7 @@ func (a *Applier) apply() error {
 func (a *Applier) checkpoint() (Completion, error) {
 	c := Completion{index: a.through}
 	if a.through < a.opened {
-		c.err = errors.New("the log has not been read again yet")
+		c.err = errors.New("the log has not been replayed since the restart")
 		return c, nil
 	}
 	if c.draft, c.err = a.Snapshots.Draft(); c.err != nil {

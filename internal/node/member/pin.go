@@ -45,7 +45,7 @@ func (m *Member) loadPin() error {
 	case found && m.pin.Cluster != m.cfg.Cluster:
 		return fmt.Errorf("%w: %s is for a cluster named %q, but this node was started for %q; correct --cluster or --pin-file", ErrPin, path, m.pin.Cluster, m.cfg.Cluster)
 	case found && m.pin.ClusterID.IsZero():
-		return fmt.Errorf("%w: %s names no cluster; restore it, or delete it if the node's cluster no longer exists", ErrPin, path)
+		return fmt.Errorf("%w: %s names no cluster; restore the file, or delete it if the node's cluster no longer exists", ErrPin, path)
 	case found && inCluster && m.pin.ClusterID != m.state.ClusterID:
 		return fmt.Errorf("%w: %s says that this node is in cluster %s, but its data directory says %s; one of the two belongs to another node. Give each node its own, or delete the pin if the data directory is right",
 			ErrPin, path, m.pin.ClusterID, m.state.ClusterID)

@@ -117,7 +117,7 @@ func (h *Header) check() error {
 	for _, f := range h.Files {
 		bad := f.Path == "." || path.Clean(f.Path) != f.Path || strings.ContainsAny(f.Path, "\\:\x00") || !filepath.IsLocal(filepath.FromSlash(f.Path))
 		if bad || seen[f.Path] || f.Size < 0 || f.Size > maxTotal-total {
-			return fmt.Errorf("%w: file %.80q of %d bytes", ErrDamaged, f.Path, f.Size)
+			return fmt.Errorf("%w: the header lists an invalid file %.80q of %d bytes", ErrDamaged, f.Path, f.Size)
 		}
 		seen[f.Path] = true
 		total += f.Size

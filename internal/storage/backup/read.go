@@ -75,7 +75,7 @@ func read(r io.Reader, create func(File) (io.WriteCloser, error)) (Header, error
 	}
 	switch n, err := io.ReadFull(r, got[:1]); {
 	case n > 0:
-		return h, fmt.Errorf("%w: something follows its end", ErrDamaged)
+		return h, fmt.Errorf("%w: there is unexpected data after its end", ErrDamaged)
 	case err != io.EOF:
 		return h, err
 	}

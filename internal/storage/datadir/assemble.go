@@ -50,7 +50,7 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) (id I
 	}
 	within := filepath.Join(path, assemblyDir)
 	if err := fs.MkdirAll(within, 0o700); err != nil {
-		return id, fmt.Errorf("create in data directory: %w", err)
+		return id, fmt.Errorf("create a subdirectory in the data directory: %w", err)
 	}
 	if err := fsys.SyncDir(fs, path); err != nil {
 		return id, err

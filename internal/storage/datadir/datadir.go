@@ -140,7 +140,7 @@ func (d *Dir) load(opt Options) error {
 	d.id = Identity{Incarnation: r.Incarnation, Name: r.Name, Epoch: r.Epoch, Boots: r.Boots}
 	for _, dir := range []string{d.LogPath(), d.SnapshotPath(), d.MachinePath()} {
 		if err := d.fs.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("create in data directory: %w", err)
+			return fmt.Errorf("create a subdirectory in the data directory: %w", err)
 		}
 	}
 	return fsys.SyncDir(d.fs, d.path)

@@ -69,7 +69,7 @@ func load(fs fsys.FS, path, name string) (record, error) {
 		return record{}, err
 	}
 	if r.Incarnation.IsZero() || r.Epoch == 0 || r.Epoch == math.MaxUint64 {
-		return record{}, damaged(file, "the incarnation or the epoch is invalid")
+		return record{}, damaged(file, "the ID of the directory or its count of starts is invalid")
 	}
 	if name != "" && r.Name != "" && r.Name != name {
 		return record{}, &OtherNodeError{Path: path, Want: name, Name: r.Name, ID: r.Incarnation.NodeID()}

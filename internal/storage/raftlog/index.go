@@ -58,7 +58,7 @@ func (x *index) start() uint64 {
 // put stores the location of entry i, and removes the entries after it.
 func (x *index) put(i uint64, p location) error {
 	if i <= x.start() || i > x.last()+1 {
-		return fmt.Errorf("entry %d does not fit a log of (%d, %d]", i, x.start(), x.last())
+		return fmt.Errorf("entry %d is out of range for a log with the indexes (%d, %d]", i, x.start(), x.last())
 	}
 	x.truncate(i - 1)
 	x.locs = append(x.locs, p)
@@ -83,7 +83,7 @@ func (x *index) reset(m Mark) { x.mark, x.locs, x.missing = m, x.locs[:0], nil }
 // compact removes the entries up to m.
 func (x *index) compact(m Mark) error {
 	if m.Index < x.start() || m.Index > x.last() {
-		return fmt.Errorf("compaction to %d of a log of (%d, %d]", m.Index, x.start(), x.last())
+		return fmt.Errorf("a compaction to index %d is out of range for a log with the indexes (%d, %d]", m.Index, x.start(), x.last())
 	}
 	if m.Index < x.mark.Index {
 		x.missing = &m
@@ -97,7 +97,7 @@ func (x *index) compact(m Mark) error {
 // begin applies the first item of a segment, which describes the log before it.
 func (x *index) begin(b begin) error {
 	if b.last < b.mark.Index {
-		return fmt.Errorf("segment begins with a log of (%d, %d]", b.mark.Index, b.last)
+		return fmt.Errorf("the segment's header has the invalid index range (%d, %d]", b.mark.Index, b.last)
 	}
 	if b.mark.Index < x.start() || b.mark.Index > x.last() {
 		x.reset(b.mark)

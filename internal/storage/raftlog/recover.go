@@ -192,7 +192,7 @@ func (k link) checkEnd(s *scanner) error {
 		return err
 	}
 	if mark > 0 {
-		return k.seg.corrupt(s.off, "bad record, and the one at byte %d says that it was synced", mark)
+		return k.seg.corrupt(s.off, "the record is damaged, although a later record at byte %d shows that it was synced", mark)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (l *Log) replayRecord(seg *segment, h header, payload []byte) error {
 			return l.x.compact(it.mark)
 		case itemBegin:
 			if h.offset != fileHeader || it.at != 0 {
-				return errors.New("begin item in the middle of a segment")
+				return errors.New("a segment header appears in the middle of a segment")
 			}
 			return l.x.begin(it.begin)
 		}

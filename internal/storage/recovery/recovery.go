@@ -16,7 +16,7 @@ import (
 
 // ErrUnfit is returned if a cluster can't be re-formed around a member. The error text
 // gives the reason and what to do instead. Nothing was changed.
-var ErrUnfit = errors.New("this directory can't go on alone")
+var ErrUnfit = errors.New("a cluster can't be re-formed from this directory")
 
 // Options configures [Inspect] and [ForceNew]. The zero value is usable.
 type Options struct {
@@ -214,7 +214,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	case r.Unfit != "":
 		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, r.Unfit)
 	case name != "" && name != r.Cluster:
-		return Outcome{Report: r}, fmt.Errorf("%w: it is of cluster %q, not %q: look again which directory this is", ErrUnfit, r.Cluster, name)
+		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory", ErrUnfit, r.Cluster, name)
 	}
 	out := Outcome{Before: p.held.Reformed()}
 	if !out.Before {

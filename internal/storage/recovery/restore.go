@@ -84,7 +84,7 @@ func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (uint
 	case err != nil:
 		return 0, err
 	case index <= member.GenesisIndex:
-		return 0, fmt.Errorf("a snapshot at index %d is that of a new cluster, and empty", index)
+		return 0, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
 	}
 	meta := snapshot.Meta{
 		Index: index, Term: member.GenesisTerm, Membership: g.Membership(wire.GenesisID(raw)),

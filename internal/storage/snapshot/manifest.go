@@ -129,7 +129,7 @@ func (m *manifest) total() (n int64) {
 // check returns ErrInvalid if the manifest is malformed or exceeds a limit.
 func (m *manifest) check() error {
 	if m.Version != manifestVersion {
-		return fmt.Errorf("%w: version %d of the manifest, this program knows %d", ErrInvalid, m.Version, manifestVersion)
+		return fmt.Errorf("%w: the manifest has version %d, but this release reads version %d", ErrInvalid, m.Version, manifestVersion)
 	}
 	switch {
 	case m.Meta.Index == 0:
