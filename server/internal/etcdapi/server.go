@@ -69,6 +69,11 @@ const (
 	// 1000 clients took 10 to 20 % less CPU time than with 32 or none. 1024 workers
 	// needed the same time and 25 MiB more memory.
 	streamWorkers = 256
+	// streamWindow and connWindow are how many bytes a client may send ahead. With fixed
+	// windows, gRPC does not measure the bandwidth, which costs a ping for each request
+	// of a single client. gRPC widens the window of a stream for a larger message.
+	streamWindow = 256 << 10
+	connWindow   = 16 << 20
 )
 
 // Config configures a Server. Fields without a default are required.
@@ -152,6 +157,8 @@ func New(cfg Config) *Server {
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.NumStreamWorkers(streamWorkers),
+		grpc.StaticStreamWindowSize(streamWindow),
+		grpc.StaticConnWindowSize(connWindow),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
@@ -186,6 +193,9 @@ func (s *Server) EndStreams() { s.endOnce.Do(func() { close(s.ending) }) }
 // etcd, the timeout applies even if the client's deadline is later, so that the client
 // can try another member.
 func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= s.cfg.RequestTimeout {
+		return ctx, func() {}
+	}
 	return context.WithTimeout(ctx, s.cfg.RequestTimeout)
 }
 
