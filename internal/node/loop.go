@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	goruntime "runtime"
 	"time"
 )
 
@@ -22,6 +23,11 @@ func (n *Node) loop() {
 		case <-ticker.C:
 			ticked = true
 		case <-n.in.wake:
+			if len(n.reading)+n.waiters.count() > 1 {
+				// Go runs a woken goroutine next. Let the other runnable callers add
+				// their requests first, so that they share one round of messages.
+				goruntime.Gosched()
+			}
 		}
 		in := n.in.take()
 		for _, f := range in.funcs {

@@ -189,6 +189,12 @@ func (w *waiters) add(ps []*proposal) {
 	}
 }
 
+func (w *waiters) count() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.live
+}
+
 func (w *waiters) get(seq uint64) *proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
