@@ -27,6 +27,7 @@ type applier struct {
 	pending     pending
 	unversioned unversioned
 	recent      recent
+	prefetched  prefetched
 	cached      *cachedState
 	hub         *watch.Hub // nil: don't notify watches
 	counters    *opCounters
@@ -69,6 +70,9 @@ func (a *applier) apply(through uint64, entries []statemachine.Entry) (results [
 	if err := a.start(); err != nil {
 		return nil, err
 	}
+	if err := a.prefetch(entries); err != nil {
+		return nil, err
+	}
 	results = make([]statemachine.Result, len(entries))
 	for i, e := range entries {
 		reply, err := a.run(e)
@@ -102,6 +106,7 @@ func (a *applier) start() error {
 // finish releases the commands; their byte slices belong to the caller again.
 func (a *applier) finish() error {
 	a.pending.reset()
+	a.prefetched.reset()
 	a.unversioned.reset()
 	a.cached.leases.changedKeys = nil
 	return errors.Join(a.Close(), a.disk.Close())
@@ -191,6 +196,9 @@ func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 		return *c, !c.Deleted(), nil
 	}
 	if m, ok := a.recent.get(key); ok {
+		return mvcc.Change{Meta: m}, m.Version > 0, nil
+	}
+	if m, ok := a.prefetched.get(key); ok {
 		return mvcc.Change{Meta: m}, m.Version > 0, nil
 	}
 	return a.disk.Get(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest})

@@ -19,7 +19,7 @@ import (
 type Options struct {
 	FS            vfs.FS       // nil: the file system of the operating system
 	CacheBytes    int64        // size of the cache for blocks read from disk; 0: 128 MiB
-	MemTableBytes int64        // size of a memtable, of which there are up to four; 0: 32 MiB
+	MemTableBytes int64        // size of a memtable, of which there are up to four; 0: 8 MiB
 	Logger        *slog.Logger // nil: don't log
 	Tokens        Tokens       // stores the tokens of users; nil: don't store them
 
@@ -48,7 +48,7 @@ func (o Options) withDefaults() Options {
 		o.CacheBytes = 128 << 20
 	}
 	if o.MemTableBytes <= 0 {
-		o.MemTableBytes = 32 << 20
+		o.MemTableBytes = 8 << 20
 	}
 	if o.Tokens == nil {
 		o.Tokens = noTokens{}
@@ -69,7 +69,7 @@ func (s *Store) pebbleOptions(d *database) *pebble.Options {
 		FormatMajorVersion:          engineFormat,
 		MemTableSize:                uint64(s.opt.MemTableBytes),
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       4,
+		L0CompactionThreshold:       8, // memtables are small, so merge more of them at once
 		L0StopWritesThreshold:       64,
 		LBaseMaxBytes:               64 << 20,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(4, runtime.GOMAXPROCS(0)/2)) },
