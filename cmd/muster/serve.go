@@ -18,10 +18,6 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// gcPercent is the default of GOGC. Reads take a tenth less CPU time than with Go's
-// default of 100. With 400 they take no less, but the process needs a third more memory.
-const gcPercent = 200
-
 // heapLimit plus the size of the cache is the default of GOMEMLIMIT. Above it, Go collects
 // garbage more often. Otherwise the memory of several large requests in a row adds up.
 const heapLimit = 1 << 30
@@ -83,9 +79,6 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		return exit.Usagef("%w", err)
 	}
 	log = log.With("node", cfg.Node.Name)
-	if a.env["GOGC"] == "" {
-		debug.SetGCPercent(gcPercent)
-	}
 	if a.env["GOMEMLIMIT"] == "" {
 		debug.SetMemoryLimit(heapLimit + cfg.CacheBytes)
 	}

@@ -43,7 +43,7 @@ func (e *CorruptError) Error() string {
 type Options struct {
 	FS           fsys.FS // nil: fsys.OS
 	SegmentBytes int64   // size at which a new segment is started; 0: 64 MiB; at most 1 GiB
-	CacheBytes   int64   // memory for the newest entries; 0: 4 MiB
+	CacheBytes   int64   // memory for the newest entries; 0: 2 MiB
 
 	// Room makes writes wait while the disk is full. If it is nil, a full disk is
 	// an error like any other.
@@ -65,7 +65,7 @@ func (o Options) withDefaults() Options {
 	if o.CacheBytes <= 0 {
 		// Enough for the applier and for followers that are some hundred
 		// milliseconds behind. Older entries are read from the page cache.
-		o.CacheBytes = 4 << 20
+		o.CacheBytes = 2 << 20
 	}
 	return o
 }

@@ -25,7 +25,7 @@ type Limits struct {
 
 func defaultLimits() Limits {
 	return Limits{
-		Queue: 16 << 20, Tail: 8 << 20, Inline: 2000, Due: 64, Shared: 64,
+		Queue: 16 << 20, Tail: 1 << 20, Inline: 2000, Due: 64, Shared: 64,
 		Revisions: 1000, Bytes: 1 << 20, Events: 20_000, Split: 16 << 20,
 	}
 }
