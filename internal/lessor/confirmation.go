@@ -2,8 +2,8 @@ package lessor
 
 import "time"
 
-// DefaultGrace is the extra time that a new leader gives the leases that it takes over.
-// All members use the same, whatever their election timeouts are.
+// DefaultGrace is the extra time that a new leader gives the leases that it takes
+// over. All members use the same value, whatever their election timeouts are.
 const DefaultGrace = time.Second
 
 // maxAge returns how long a leader may renew leases after a quorum has confirmed its
@@ -17,7 +17,8 @@ type confirmation struct {
 	clock, wallTime time.Time
 }
 
-// confirmationNow returns the confirmation to record if a quorum that is asked now agrees.
+// confirmationNow returns a confirmation for term, stamped with the current time. The
+// caller records it once a quorum has confirmed the leadership.
 func (l *Lessor) confirmationNow(term uint64) confirmation {
 	return confirmation{term, l.clock(), l.wallClock()}
 }
@@ -31,16 +32,17 @@ func (l *Lessor) confirm(c confirmation) {
 	}
 }
 
-// isConfirmedLocked reports whether a quorum has confirmed the leadership in a term, in a
-// round that began less than age ago. If a clock went back, the age is unknown.
+// isConfirmedLocked reports whether a quorum has confirmed the leadership in the given
+// term, and the confirmation is younger than the given age, counted from when it was
+// requested. It returns false if a clock went back.
 func (l *Lessor) isConfirmedLocked(term uint64, age time.Duration) bool {
 	then, now := l.confirmation, l.confirmationNow(term)
 	clock, wallTime := now.clock.Sub(then.clock), now.wallTime.Sub(then.wallTime)
 	return then.term == term && min(clock, wallTime) >= 0 && max(clock, wallTime) < age
 }
 
-// NeedsConfirmation reports whether the last confirmation of a term will soon be too old,
-// so that it is time to ask a quorum again.
+// NeedsConfirmation reports whether the leader of the given term should ask a quorum
+// to confirm its leadership again, because the last confirmation will soon be too old.
 func (l *Lessor) NeedsConfirmation(term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,10 +1,10 @@
 // Package lessor expires and renews leases. Package kv replicates the leases. Only
 // the leader counts how much time they have left.
 //
-// [Lessor] has the decisions and the remaining times. It has no goroutine, so the
-// simulator runs it too. [Keeper] runs a Lessor for a member: it takes the leases over
-// when the member becomes the leader, proposes to revoke expired leases, and forwards
-// renewals to the leader.
+// [Lessor] tracks the remaining times and decides when leases expire. It has no
+// goroutine, so the simulator runs it too. [Keeper] runs a Lessor for a member: it
+// takes the leases over when the member becomes the leader, proposes to revoke expired
+// leases, and forwards renewals to the leader.
 //
 // # A leader that was replaced
 //

@@ -100,8 +100,8 @@ func (k *Keeper) spawn(f func()) (ok bool) {
 	return true
 }
 
-// Nudge tells the keeper that the leader may have changed. Without it, the keeper notices
-// that a little later.
+// Nudge makes the keeper check now whether the leader has changed, instead of at its
+// next periodic check.
 func (k *Keeper) Nudge() {
 	select {
 	case k.nudged <- struct{}{}:
@@ -127,8 +127,8 @@ func (k *Keeper) run() {
 	}
 }
 
-// check takes the leases over if this member has become the leader, and revokes expired
-// leases if it leads.
+// check starts tracking lease expiry if this member has become the leader, and revokes
+// expired leases while the member leads.
 func (k *Keeper) check() {
 	now := k.leadership()
 	takeOver, err := k.lessor.SetLeader(now.Term, now.Leads)
@@ -163,8 +163,8 @@ func (k *Keeper) propose(ctx context.Context, command []byte) error {
 	return reply.Err
 }
 
-// revokeExpired starts to revoke expired leases, unless the last ones are still being
-// revoked.
+// revokeExpired starts to revoke expired leases, unless the previous batch is still
+// being revoked.
 func (k *Keeper) revokeExpired() {
 	if k.revoking.Load() {
 		return

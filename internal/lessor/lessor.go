@@ -84,9 +84,10 @@ func New(o Options) *Lessor {
 	return l
 }
 
-// SetLeader tells the lessor whether the member leads, and in which term. If the lessor
-// has to take the leases over, SetLeader returns a command for that. Call TakeOver when
-// the command has been applied and the member still leads in that term.
+// SetLeader tells the lessor whether the member leads, and in which term. If the
+// member leads but does not track lease expiry yet, SetLeader returns a command to
+// propose. Call TakeOver when the command has been applied and the member still leads
+// in that term.
 func (l *Lessor) SetLeader(term uint64, leads bool) (command []byte, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +105,8 @@ func (l *Lessor) SetLeader(term uint64, leads bool) (command []byte, err error) 
 	return kv.EncodeLeaseCheckpoint(term, l.seq, nil)
 }
 
-// TakeOver starts to count the time of all leases in a store, for the leader of a term.
+// TakeOver starts tracking the expiry of all leases in s. term is the term in which
+// this member leads.
 func (l *Lessor) TakeOver(term uint64, s Store) {
 	l.mu.Lock()
 	l.term = term
@@ -115,7 +117,8 @@ func (l *Lessor) TakeOver(term uint64, s Store) {
 
 func (l *Lessor) clearLocked() { l.leases, l.expiring.list, l.aging.list = nil, nil, nil }
 
-// Term returns the term for which the leases were taken over, or 0 if they were not.
+// Term returns the term in which this lessor tracks lease expiry, as set by TakeOver,
+// or 0 if it is not tracking expiry.
 func (l *Lessor) Term() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -177,16 +180,18 @@ func (l *Lessor) LeaseGone(id int64) {
 }
 
 // addLocked adds a lease with its whole TTL, or with the remaining time of its
-// checkpoint.
+// checkpoint. The granted flag is true if the lease was granted under this leader, and
+// so needs no grace period.
 func (l *Lessor) addLocked(x kv.Lease, granted bool) {
 	e := &lease{id: x.ID, ttl: x.TTL, checkpoint: x.Remaining, granted: granted, position: [2]position{{index: -1}, {index: -1}}}
 	l.leases[x.ID] = e
 	l.extendLocked(e, cmp.Or(x.Remaining, x.TTL), 0)
 }
 
-// extendLocked gives a lease the given number of seconds from now on, or from the end
-// of the grace if an earlier leader may have renewed the lease. Of leases that are
-// renewed together, the nth is listed after the ones before.
+// extendLocked sets e to expire in the given number of seconds. If e was inherited
+// from an earlier leader, the seconds count from no earlier than the end of the grace
+// period. nth is e's position in a batch of renewals, and breaks ties when leases are
+// listed.
 func (l *Lessor) extendLocked(e *lease, seconds int64, nth int) {
 	from := l.now
 	if !e.granted {
@@ -205,8 +210,8 @@ func (l *Lessor) scheduleCheckpointLocked(e *lease) {
 	}
 }
 
-// readClockLocked adds the time since its last call to l.now, at most maxStep, and returns
-// l.now.
+// readClockLocked advances l.now by the time elapsed since the previous call, but by
+// no more than maxStep, and returns l.now.
 func (l *Lessor) readClockLocked() time.Duration {
 	at := l.clock()
 	l.now += min(max(at.Sub(l.clockAt), 0), maxStep)
@@ -233,8 +238,9 @@ func (l *Lessor) Expired(limit int) (ids []int64, term uint64) {
 }
 
 // Checkpoints returns the lease checkpoints that are due, at most 1000, or nil if none
-// are. term and seq are for kv.EncodeLeaseCheckpoint. The lessor assumes that the command
-// may be applied at any time, until a renewal has reset the checkpoint.
+// are. The caller passes all three results to kv.EncodeLeaseCheckpoint and proposes
+// the resulting command. The lessor assumes that the command may be applied at any
+// time, until a renewal has reset the checkpoint.
 func (l *Lessor) Checkpoints() (r *pb.LeaseCheckpointRequest, term, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -260,7 +266,7 @@ func (l *Lessor) Checkpoints() (r *pb.LeaseCheckpointRequest, term, seq uint64) 
 }
 
 // Leases returns the IDs of all leases, in the order in which they expire. ok is false
-// if the leases were not taken over.
+// if this lessor is not tracking lease expiry (see TakeOver).
 func (l *Lessor) Leases() (ids []int64, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -272,8 +278,9 @@ func (l *Lessor) Leases() (ids []int64, ok bool) {
 	return ids, l.leases != nil
 }
 
-// Remaining returns the time that a lease has left, which is negative if it has expired,
-// and its TTL in seconds.
+// Remaining returns a lease's remaining time, which is negative after expiry, and its
+// granted TTL in seconds. The outcome is Found, NotFound, or Retry if this lessor is
+// not tracking lease expiry in the given term.
 func (l *Lessor) Remaining(term uint64, id int64) (left time.Duration, ttl int64, o Outcome) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

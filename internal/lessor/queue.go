@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// queue sorts leases by a time.
+// queue is a priority queue of leases, ordered by the time at which each is due.
 type queue struct {
 	which int // index of lease.position
 	list  []*lease

@@ -39,8 +39,8 @@ type Renewal struct {
 type Step int
 
 const (
-	// Confirm means to wait for a read index. It confirms that the member still leads,
-	// and that everything is applied that was committed before.
+	// Confirm tells the caller to wait for a read index. The read index proves that the
+	// member still leads and has applied all entries committed earlier.
 	Confirm Step = iota
 	Propose      // propose the command and wait until it is applied
 	Done         // read the results
@@ -53,14 +53,17 @@ type Leadership struct {
 	Applied bool // all entries that are known to be committed are applied
 }
 
-// NewRenewal returns a request for the leader of a term. Without leases, it only asks a
-// quorum, so that later renewals don't have to.
+// NewRenewal returns a request to renew the given leases while this member leads in
+// term. If ids is empty, the request only confirms the leadership with a quorum, so
+// that later renewals don't have to.
 func (l *Lessor) NewRenewal(term uint64, ids []int64) *Renewal {
 	return &Renewal{l: l, term: term, ids: ids}
 }
 
-// Next returns the next step. Call it again only after the step has succeeded. It returns
-// an error if the member no longer leads in the term.
+// Next returns the caller's next step, given the member's current role. If the step is
+// Propose, command is the command to propose. Call Next again only after the step has
+// succeeded. Next returns an error if the member no longer leads in the renewal's
+// term.
 func (r *Renewal) Next(now Leadership) (s Step, command []byte, err error) {
 	if !now.Leads || now.Term != r.term {
 		return Done, nil, errNotLeader
@@ -92,9 +95,10 @@ func (r *Renewal) AtOnce() bool { return r.round.term == 0 }
 // Results returns one result per lease, in the order of the IDs.
 func (r *Renewal) Results() []Result { return r.results }
 
-// renewAtOnce renews leases if the confirmation is recent. If one of them can't be renewed
-// that way, it changes nothing and returns nil. The caller makes sure that everything is
-// applied that is known to be committed.
+// renewAtOnce renews leases without contacting a quorum. It changes nothing and
+// returns nil if the leadership was not confirmed recently, or if any lease is
+// unknown, has expired or has a checkpoint. All entries known to be committed must be
+// applied before the call.
 func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -111,11 +115,12 @@ func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 	return results
 }
 
-// renew renews leases. The caller makes sure that a quorum has confirmed the leadership
-// since the request, and that everything is applied that was committed before.
+// renew renews leases and returns one result per ID. The caller must have waited for a
+// read index after the renewal request arrived.
 //
-// For a lease with a checkpoint, the outcome is Retry. The caller has to propose reset,
-// call wasReset, and try again.
+// A lease with a checkpoint is not renewed, and its outcome is Retry. The results
+// reset and seq then describe a command that clears the checkpoints. The caller must
+// propose that command, call wasReset, and try again.
 func (l *Lessor) renew(term uint64, ids []int64) (results []Result, reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,9 +161,10 @@ func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadlin
 // hasCheckpoint reports whether a checkpoint is recorded, or may still be applied.
 func (e *lease) hasCheckpoint() bool { return e.checkpoint != 0 || e.checkpointSeq != 0 }
 
-// wasReset records that the checkpoints in the command with the number seq were applied. They
-// replace all earlier checkpoints of these leases. Checkpoints with a lower number that are
-// applied later are refused.
+// wasReset records that a command that clears lease checkpoints was applied. Its
+// arguments are the request and the sequence number that renew returned. Checkpoints
+// with a lower sequence number that are still in flight no longer matter, because the
+// store will refuse them.
 func (l *Lessor) wasReset(reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

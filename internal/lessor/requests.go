@@ -52,8 +52,8 @@ func (k *Keeper) Renew(ctx context.Context, ids []int64) (ttls []int64, err erro
 	return ttls, err
 }
 
-// RenewAtOnce renews a lease if this member can do so without asking another one.
-// Otherwise ok is false.
+// RenewAtOnce renews a lease and returns its TTL in seconds, if that is possible
+// without contacting another member. Otherwise ok is false.
 func (k *Keeper) RenewAtOnce(id int64) (ttl int64, ok bool) {
 	now := k.leadership()
 	r := k.lessor.NewRenewal(now.Term, []int64{id})
@@ -93,8 +93,9 @@ func (k *Keeper) Leases() []int64 {
 	return ids
 }
 
-// retry calls ask until it is done, at most for the request timeout. Errors of ask are
-// retried, because they may be caused by a change of the leader.
+// retry calls the ask function until it returns true or the request timeout expires.
+// It also retries after an error, because a change of leader may have caused the
+// error.
 func (k *Keeper) retry(ctx context.Context, ask func(context.Context, cluster.Glance) (done bool, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, k.cfg.RequestTimeout)
 	defer cancel()

@@ -9,9 +9,10 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// AbandonGenesis gives up the founding of a cluster that this node has agreed to; see
-// muster.Node.AbandonGenesis. gone lists the founders that are lost for good. While the node
-// still checks whether one of them responds, AbandonGenesis tries again until ctx ends.
+// AbandonGenesis withdraws this node's agreement to found a cluster; see
+// muster.Node.AbandonGenesis. The last argument lists the founders that are
+// permanently lost. While the node is still probing a founder, AbandonGenesis retries
+// until ctx ends.
 func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 	for {
 		answer := make(chan error, 1)

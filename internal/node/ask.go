@@ -44,7 +44,8 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
 }
 
-// answerResult converts an answer of the member by to the results of Ask.
+// answerResult converts a member's answer to the body or error that Ask returns. The
+// ID names that member in errors.
 func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 	switch a.Verdict {
 	case wire.Answered:

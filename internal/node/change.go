@@ -19,8 +19,9 @@ func (n *Node) changeOnce(ctx context.Context, c wire.Change) wire.ChangeReply {
 	return n.awaitReply(ctx, func(reply func(wire.ChangeReply)) { n.m.Change(c, reply) })
 }
 
-// awaitReply calls ask on the event loop, and waits until reply is called. ask may call reply
-// itself or pass it on.
+// awaitReply runs the given function on the event loop, and returns the value that is
+// passed to the reply callback, during that call or later. If ctx ends or the node
+// stops first, it returns a reply that says so.
 func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeReply))) wire.ChangeReply {
 	answer := make(chan wire.ChangeReply, 1)
 	if !n.call(func() { ask(func(r wire.ChangeReply) { answer <- r }) }) {
@@ -100,8 +101,9 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	return err
 }
 
-// Forecast returns the membership changes that the leader plans; see event.Forecast. It returns
-// ErrNotLeader if this node doesn't lead.
+// Forecast returns the membership changes that the leader would make. The string
+// argument lists hypothetical events, and may be empty; see membership.Forecast. It
+// returns ErrNotLeader if this node doesn't lead.
 func (n *Node) Forecast(ctx context.Context, suppose string) (event.Forecast, error) {
 	type answer struct {
 		f   event.Forecast
@@ -121,9 +123,9 @@ func (n *Node) electionTimeout() time.Duration {
 	return time.Duration(n.cfg.ElectionTicks) * n.cfg.Heartbeat
 }
 
-// Remove removes the member with the given ID or alias, or withdraws the announcement of one;
-// see muster.Node.Remove. With belowFloor, the cluster may have fewer voters afterwards than
-// the policy demands.
+// Remove removes the member with the given ID or alias, or cancels its announcement if
+// it has not joined yet; see muster.Node.Remove. With belowFloor, the cluster may have
+// fewer voters afterwards than the policy demands.
 func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) error {
 	if m, ok := n.live.view.Load().Membership.Known(id); ok {
 		id = m.ID
@@ -149,7 +151,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 	}
 }
 
-// Announce announces a new member; see muster.Node.Announce.
+// Announce registers a member whose node will join later; see muster.Node.Announce.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
 	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: time.Now().UnixMilli()}
 	index, err := n.changeMember(ctx, wire.Step{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: &a})

@@ -25,9 +25,9 @@ type clocks struct {
 	last map[cluster.NodeID]skew
 }
 
-// skew is how much a peer's clock is ahead of this node's: a value between least and most. The
-// exact value is unknown, because the peer read its clock at some time between the request and
-// the response.
+// skew is how much a peer's clock is ahead of this node's: a range with a lower and an
+// upper bound. The exact value is unknown, because the peer read its clock at some
+// time between the request and the response.
 type skew struct {
 	least, most time.Duration
 	at          time.Time

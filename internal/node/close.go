@@ -16,9 +16,9 @@ import (
 // stallLimit. A state machine may have much to finish.
 const closeLimits = 30
 
-// writeLimits is how long the log may be written while the node closes, as a multiple of
-// stallLimit. Closing the log syncs it twice, after a write that may sync it as well, and each
-// sync may take up to the limit.
+// writeLimits is how long a closing node waits for log writes, as a multiple of
+// stallLimit. It allows for three syncs of up to stallLimit each: one for a pending
+// write, and two to close the log.
 const writeLimits = 4
 
 // end waits until the node has to stop. It then closes everything, emits the Stopped event and

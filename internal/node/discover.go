@@ -26,8 +26,8 @@ func (n *Node) discover() {
 	}
 }
 
-// handleDiscovery handles a result of a discovery provider. It logs an error unless the last one was
-// the same.
+// handleDiscovery handles a result of a discovery provider. It logs err unless the
+// provider's previous error was identical.
 func (n *Node) handleDiscovery(s *source, addrs []string, err error) {
 	s.mu.Lock()
 	news := err != nil && (s.err == nil || s.err.Error() != err.Error())

@@ -95,8 +95,9 @@ func (n *Node) tlsFailed(x transport.TLSFailure) {
 	n.peerRefused(0, "", x.Addr, x.Refusal, x.ByPeer)
 }
 
-// peerRefused records a refused connection. It emits an event if the last refusal of the same
-// peer had another reason.
+// peerRefused records a refused connection. byPeer is true if the peer refused this
+// node, and false if this node refused the peer. An event is emitted unless the
+// refusal repeats the previous reason.
 func (n *Node) peerRefused(id cluster.NodeID, name, addr string, r *wire.Refusal, byPeer bool) {
 	if n.live.refusals.put(refusalKey{id, addr, byPeer}, name, r, time.Now()) {
 		n.emit(event.PeerRefused{Peer: id, Addr: addr, Code: string(r.Code), Reason: r.Reason, ByPeer: byPeer})

@@ -11,9 +11,10 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 )
 
-// HandOver prepares the cluster for the stop of this node: it transfers leadership to another
-// voter, and this node's vote to a learner that is ready. It returns when that is done, has
-// failed, or ctx ends. Failures are only logged, because the node can stop anyway.
+// HandOver prepares the cluster for the stop of this node: it transfers leadership to
+// another voter, and has a ready learner promoted to voter in this node's place. It
+// returns when that is done, has failed, or ctx ends. Failures are only logged,
+// because the node can stop anyway.
 func (n *Node) HandOver(ctx context.Context) {
 	var steps []wire.Step
 	for ctx.Err() == nil && n.leads(n.live.view.Load()) {
@@ -57,9 +58,9 @@ func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
 	n.log.Info("a learner took over this member's vote")
 }
 
-// Transfer transfers leadership to the voter to, and returns when this node sees the new
-// leader. If to is 0, the leader chooses a voter, and another one if the first does not lead
-// within two election timeouts.
+// Transfer transfers leadership to the voter with the given ID, and returns when this
+// node sees the new leader. If the ID is 0, the leader chooses a voter, and tries
+// another voter if the first does not lead within two election timeouts.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	old := n.live.view.Load().Status.Leader
 	if to != 0 && old == to {
@@ -95,8 +96,8 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	}
 }
 
-// lostLeadership reports whether the former leader old is this node, and no leader is known
-// now. Then this node has no leadership to transfer.
+// lostLeadership reports whether this node was the leader and now knows no leader, so
+// that it has no leadership to transfer. The argument is the previous leader's ID.
 func (n *Node) lostLeadership(old cluster.NodeID) bool {
 	return old == n.cfg.Self.NodeID && n.live.view.Load().Status.Leader == 0
 }

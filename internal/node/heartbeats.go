@@ -8,7 +8,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// beat records that a heartbeat, or a response to one, is kept for a peer and term.
+// beat describes a heartbeat or heartbeat response that withoutStaleBeats has kept.
+// Earlier messages with the same sender, type and term may be dropped.
 type beat struct {
 	from    cluster.NodeID
 	typ     raftpb.MessageType
@@ -46,8 +47,9 @@ func withoutStaleBeats(in []inbound) []inbound {
 	return in
 }
 
-// superseded reports whether one of the later messages in seen makes m unnecessary. If m is a
-// heartbeat or a response to one, and is still needed, superseded adds it to seen.
+// superseded reports whether m is a heartbeat or heartbeat response that a later
+// message makes unnecessary. *seen describes the later messages. A heartbeat or
+// response that is still needed is added to *seen.
 func superseded(seen *[]beat, from cluster.NodeID, m *raftpb.Message) bool {
 	typ := m.GetType()
 	if typ != raftpb.MsgHeartbeat && typ != raftpb.MsgHeartbeatResp {

@@ -63,7 +63,8 @@ func (b *inbox) take() inputs {
 	return in
 }
 
-// recycle keeps the slices of in, which take has returned, for later inputs.
+// recycle keeps the argument's slices for reuse. The argument must be a result of
+// [inbox.take].
 func (b *inbox) recycle(in inputs) {
 	clear(in.proposals)
 	clear(in.reads)

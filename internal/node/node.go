@@ -22,7 +22,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 )
 
-// Config configures a node. All fields must be valid. The node closes what is marked as owned.
+// Config configures a node. All fields must be valid. The node closes the fields whose
+// comments mark them as owned.
 type Config struct {
 	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger
 
@@ -42,8 +43,8 @@ type Config struct {
 
 	OnRoundTrip func(to cluster.NodeID, took time.Duration) // see transport.Config.RoundTrip
 
-	// Answer answers questions of other members; nil: questions are refused. See
-	// muster.Config.
+	// Answer handles the requests that other members send with Ask. If it is nil, the
+	// requests are refused. See muster.Config.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
 }
 

@@ -19,18 +19,21 @@ type progress struct {
 	marks [2]mark // the older one first; used to compute the speed
 }
 
-// mark is the position of a transfer at an earlier time.
+// mark is a sample of a snapshot transfer's position at one time, used to compute the
+// speed.
 type mark struct {
 	when time.Time
 	at   int64
 }
 
-// markInterval is the minimum time between two marks.
+// markInterval is the minimum time between two samples of a snapshot transfer's
+// position.
 const markInterval = 3 * time.Second
 
-// withMarks returns p with the marks of was, the previous progress. It adds a mark if the
-// newest one is older than markInterval. If p is about another snapshot or is behind was, the
-// marks start anew.
+// withMarks returns p with the position samples (marks) of the previous progress
+// value, which is the first argument. It takes a new sample if markInterval has passed
+// since the last sample. If the transfer is of another snapshot or has moved
+// backwards, the old samples are discarded.
 func (p progress) withMarks(was progress, now time.Time) progress {
 	p.marks = was.marks
 	switch {
@@ -42,8 +45,8 @@ func (p progress) withMarks(was progress, now time.Time) progress {
 	return p
 }
 
-// speed returns the average speed since the older mark in bytes per second, or 0 if it is not
-// known yet.
+// speed returns the average speed since the older of p's two position samples, in
+// bytes per second, or 0 if it is not known yet.
 func (p progress) speed(now time.Time) float64 {
 	d := now.Sub(p.marks[0].when)
 	if p.marks[0].when.IsZero() || d < 200*time.Millisecond {
@@ -89,7 +92,8 @@ type eventThrottle struct {
 	at   time.Time // time of the last event
 }
 
-// due reports whether to emit an event now that have of total bytes are transferred.
+// due reports whether to emit a progress event. Its arguments are the bytes
+// transferred so far, the size of the snapshot, and the current time.
 func (t *eventThrottle) due(have, total int64, now time.Time) bool {
 	tenth := have * 10 / max(total, 1)
 	if tenth <= t.last || (t.last >= 0 && tenth < 10 && now.Sub(t.at) < time.Second) {

@@ -21,8 +21,9 @@ type proposal struct {
 	err      error
 }
 
-// Finish gives the caller the result. Whoever takes the proposal from the waiters, or doesn't
-// add it to them, must call Finish once.
+// Finish delivers the result to the goroutine that waits for the proposal. It must be
+// called exactly once: by the code that removes the proposal from the node's waiters,
+// or that rejects the proposal before adding it there.
 func (p *proposal) Finish(r statemachine.Result, err error) {
 	p.result, p.err = r, err
 	p.done <- struct{}{}
@@ -39,8 +40,8 @@ func (x *proposalPool) get() *proposal {
 	return &proposal{done: make(chan struct{}, 1)}
 }
 
-// put returns a proposal to the pool. Finish must have been called, and its caller must have
-// received from done.
+// put returns p to the pool. Finish must have been called, and the waiting goroutine
+// must have received from p.done.
 func (x *proposalPool) put(p *proposal) {
 	*p = proposal{done: p.done}
 	x.pool.Put(p)
@@ -98,9 +99,9 @@ func (n *Node) proposeOnce(ctx context.Context, cmd []byte) (statemachine.Result
 	return result, err
 }
 
-// unfinished returns the result of a proposal that is about to be finished, or
-// ErrUnknownOutcome if that takes longer than timeout. The proposal must not be returned to
-// the pool, because the event loop or the applier may still use it.
+// unfinished waits for p's result, and returns ErrUnknownOutcome if no result arrives
+// within timeout. The proposal must not be returned to the pool, because the event
+// loop or the applier may still use it.
 func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error) {
 	select {
 	case <-p.done:
@@ -229,7 +230,8 @@ func (w *waiters) take(seq uint64) *proposal {
 	return p
 }
 
-// takeWaiter is take for member.Applier. It returns a nil interface if there is no proposal.
+// takeWaiter calls [waiters.take] and returns the proposal as a member.Waiter. It
+// returns a nil interface if there is no proposal.
 func (w *waiters) takeWaiter(seq uint64) member.Waiter {
 	if p := w.take(seq); p != nil {
 		return p

@@ -51,7 +51,7 @@ func (x refused) recent(now time.Time) bool {
 	return now.Sub(x.last) < refusalExpiry
 }
 
-// put records a refusal. It returns false if the last one for the same key had the same
+// put records a refusal. It returns false if the previous refusal under k had the same
 // reason.
 func (r *refusals) put(k refusalKey, name string, x *wire.Refusal, now time.Time) bool {
 	r.mu.Lock()

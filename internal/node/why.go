@@ -20,7 +20,8 @@ import (
 // Why returns what this node waits for, and what would end the wait. It sends no requests.
 func (n *Node) Why() []event.Reason { return diagnose.Why(n.state(n.live.view.Load())) }
 
-// state adds to the view of the event loop what the other goroutines know.
+// state returns the input for package diagnose: the event loop's view v, plus the
+// state of connections, the disk, snapshot transfers and discovery.
 func (n *Node) state(v *member.View) *diagnose.State {
 	now := time.Now()
 	self, _ := v.Status.Member(v.Status.Self.ID)
@@ -82,7 +83,7 @@ func (n *Node) Survey(ctx context.Context) event.Survey {
 	return out
 }
 
-// fetchReport asks one member for its report.
+// fetchReport asks member m at addr what it waits for and which members it can reach.
 func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) event.Witness {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()

@@ -20,30 +20,28 @@ const (
 	codeClusterExists   = "cluster_exists"
 )
 
-// Abandon gives up the genesis that this node has accepted. The operator
-// confirms that the founders in gone, given by name or incarnation, are gone
-// for good, together with any cluster that they may have founded by this
-// genesis.
+// Abandon discards the genesis record (the proposed list of founders) that this node
+// has accepted. The argument gone lists founders by name or incarnation. The operator
+// confirms that these founders are permanently lost, along with any cluster that they
+// founded from the record.
 //
-// gone must also list the silent founders of every genesis that was given up in
-// favour of this one, because this node forgets them too. One of them may only
+// If the record superseded earlier records, the list must include their unresponsive
+// founders too, because this node also forgets those records. Such a founder may only
 // have moved, and may have founded a cluster (see blockingFounders).
 //
-// Abandon returns a *wire.Nack if a founder in gone responds, if a silent one
-// is not in gone, or if this node has accepted no genesis. The code
-// codeBeingChecked means that a founder is still being probed, and that the
-// caller should try again.
+// Abandon returns a *wire.Nack if a listed founder responds, if an unresponsive
+// founder is not listed, or if this node has accepted no record. The code
+// codeBeingChecked means that a founder is still being probed, and that the caller
+// should try again.
 //
-// After the next Effects are saved, this node never accepts or commits this
-// genesis again. So a founder that comes back with it can't found a cluster by
-// it, because every founder is needed. The other founders keep the genesis
-// until it is abandoned there too, and until then they prevent any other
-// founding (see chooseGenesis). So an operator has to run this at every
-// remaining founder.
+// After the next Effects are saved, this node never accepts or commits the record
+// again. Founding needs every founder, so a founder that comes back can't found a
+// cluster from the record. The operator must abandon the record at every remaining
+// founder, because a founder that still holds it blocks any other founding (see
+// chooseGenesis).
 //
-// Two clusters can result only if the operator is wrong: if founders in gone,
-// or members that they added, were founded by this genesis and are still
-// running.
+// Two clusters can result only if the operator is wrong: the listed founders did found
+// a cluster from the record, and a member of that cluster is still running.
 func (f *Formation) Abandon(gone []string) error {
 	switch {
 	case f.done:
@@ -69,13 +67,14 @@ func (f *Formation) Abandon(gone []string) error {
 	return nil
 }
 
-// affectedFounders returns the founders of the accepted genesis and of every
-// genesis that was given up in favour of it, without duplicates.
+// affectedFounders returns, without duplicates, the founders named in this node's
+// accepted founding proposal and in the earlier proposals that it superseded.
 func (f *Formation) affectedFounders() []wire.Identity {
 	return distinct(slices.Concat(append([][]wire.Identity{f.accepted.Founders}, f.accepted.Instead...)...))
 }
 
-// distinct returns the first identity of each incarnation.
+// distinct returns ids without duplicates. Of several identities with the same
+// incarnation, it keeps the first.
 func distinct(ids []wire.Identity) []wire.Identity {
 	var out []wire.Identity
 	for _, x := range ids {
@@ -86,9 +85,9 @@ func distinct(ids []wire.Identity) []wire.Identity {
 	return out
 }
 
-// resolveNames returns the founders with the given names or incarnations. If
-// several founders had the same name one after the other, it stands for those
-// that don't respond.
+// resolveNames returns the founders with the given names or incarnations. A name that
+// several founders have used resolves to the unresponsive founders of that name, if
+// there are any.
 func (f *Formation) resolveNames(gone []string) ([]wire.Identity, error) {
 	var resolved []wire.Identity
 	for _, name := range gone {
@@ -112,8 +111,8 @@ func (f *Formation) livePeer(x wire.Identity) *peer {
 	return f.findPeer(func(p *peer) bool { return p.live && sameIncarnation(p.hello.Self, x) })
 }
 
-// checkGone compares the operator's list of lost founders with what this node
-// sees.
+// checkGone returns a *wire.Nack unless the founders that the operator has named as
+// lost are exactly the founders that don't respond, and abandoning them is safe.
 func (f *Formation) checkGone(named []wire.Identity) error {
 	for _, x := range f.affectedFounders() {
 		f.learn(x.PeerAddr) // the seeds may have changed since
@@ -144,21 +143,22 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 	return nil
 }
 
-// abandoned reports whether the genesis raw was abandoned at this node.
+// abandoned reports whether an operator has discarded a founding proposal at this node
+// with Abandon. raw is the proposal, an encoded [wire.Genesis].
 func (f *Formation) abandoned(raw []byte) bool {
 	return slices.Contains(f.d.Abandoned, wire.GenesisID(raw))
 }
 
-// memberOfAbandoned returns a member of a cluster whose genesis was abandoned
-// at this node, or nil.
+// memberOfAbandoned returns a peer whose cluster was founded from a proposal that this
+// node has discarded with Abandon, or nil.
 func (f *Formation) memberOfAbandoned() *peer {
 	return f.findPeer(func(p *peer) bool {
 		return p.inCluster(f.cfg.Cluster) && slices.Contains(f.d.Abandoned, p.hello.ClusterID)
 	})
 }
 
-// acceptedNames returns the names of the nodes that hold an accepted genesis,
-// as far as this node sees.
+// acceptedNames returns the names of the nodes that are known to have accepted a
+// proposal to found a cluster.
 func (f *Formation) acceptedNames() []string {
 	var names []string
 	if f.d.Stage == wire.Accepted {

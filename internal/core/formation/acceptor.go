@@ -85,8 +85,8 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 	return "", ""
 }
 
-// describeFounding describes, for messages, with whom this node founds a
-// cluster.
+// describeFounding returns this node's seeds or, in Dynamic mode, its expected number
+// of founders, as text for messages.
 func (f *Formation) describeFounding() string {
 	if f.cfg.Mode == Dynamic {
 		return fmt.Sprintf("this node was started with --expect %d", f.cfg.Expect)
@@ -94,8 +94,8 @@ func (f *Formation) describeFounding() string {
 	return fmt.Sprintf("this node's seeds are %s", diagnose.List(f.cfg.Seeds))
 }
 
-// checkMayFound returns an empty code if this node currently takes part in
-// founding a cluster.
+// checkMayFound returns a refusal code and an explanation if this node can't take part
+// in founding a cluster now. Otherwise both are empty.
 func (f *Formation) checkMayFound() (code, why string) {
 	switch {
 	case f.cfg.Mode == JoinOnly:
@@ -112,9 +112,9 @@ func (f *Formation) checkMayFound() (code, why string) {
 	return "", ""
 }
 
-// handleAccept responds to Accept. A genesis is accepted only at exactly the
-// ballot that was promised, because the coordinator chose it from the promises
-// of all founders.
+// handleAccept responds to an Accept request. This node accepts the founding proposal
+// only at exactly the ballot that it has promised, because the coordinator chose the
+// proposal from the promises of all founders.
 func (f *Formation) handleAccept(r wire.Accept) wire.AcceptReply {
 	code, why := f.checkAccept(r)
 	if code != "" {
@@ -124,7 +124,8 @@ func (f *Formation) handleAccept(r wire.Accept) wire.AcceptReply {
 	return wire.AcceptReply{Ballot: r.Ballot}
 }
 
-// recordAccept records an accepted genesis.
+// recordAccept records that this node has accepted a founding proposal at ballot b.
+// raw is the proposal, an encoded [wire.Genesis].
 func (f *Formation) recordAccept(b wire.Ballot, raw []byte) {
 	if f.d.Accepted == b && bytes.Equal(f.d.Genesis, raw) {
 		return
@@ -159,8 +160,9 @@ func (f *Formation) checkAccept(r wire.Accept) (code, why string) {
 	return "", ""
 }
 
-// handleCommit responds to Commit. It refuses any genesis but the one that this
-// node has accepted.
+// handleCommit responds to a Commit request. If the request carries the founding
+// proposal that this node has accepted, the node becomes a member. Otherwise it
+// refuses.
 func (f *Formation) handleCommit(r wire.Commit) wire.CommitReply {
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() || !bytes.Equal(r.Genesis, f.d.Genesis) {
 		return wire.CommitReply{Code: codeNotAccepted, Refused: "this node has not accepted that genesis"}

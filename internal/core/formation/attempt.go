@@ -27,8 +27,8 @@ type attempt struct {
 	reported       [][]byte // every genesis in a promise
 }
 
-// blocked describes an accepted genesis that can't be given up, and so prevents
-// founding with the nodes that respond now.
+// blocked describes why an attempt to found a cluster failed: a founder has accepted
+// an earlier proposal that can't safely be discarded.
 type blocked struct {
 	founders  []founder // founders of the failed attempt
 	genesis   *wire.Genesis
@@ -36,12 +36,12 @@ type blocked struct {
 	reported  []wire.Identity // founders of every genesis in a promise
 }
 
-// takeoverRetries is how many retry intervals a founder waits before it takes over
-// the founding, for each founder with a lower incarnation.
+// takeoverRetries staggers the founders' attempts to coordinate. A founder waits this
+// many retry intervals for each founder with a lower incarnation than its own.
 const takeoverRetries = 2
 
-// maxBackoff is how many times the wait of takeoverRetries can double after lost
-// attempts.
+// maxBackoff limits how many times the delay before a founding attempt doubles. The
+// delay doubles whenever an attempt loses to a higher ballot.
 const maxBackoff = 3
 
 // coordinate starts or continues an attempt to found the cluster, if it is this
@@ -64,10 +64,10 @@ func (f *Formation) coordinate() {
 	f.sendRound()
 }
 
-// startDelay returns how many idle ticks must pass before this node starts an
-// attempt. The founder with the lowest incarnation starts at once, unless it
-// has to let another node's attempt finish. The others wait for those before
-// them, and longer each time one of their attempts lost to a higher ballot.
+// startDelay returns how many idle ticks must pass before this node starts a founding
+// attempt. The delay grows with the node's position among the founders, which are
+// sorted by incarnation, and with each attempt that lost to a higher ballot. It is
+// also longer in Dynamic mode, and while another node's attempt is in progress.
 func (f *Formation) startDelay(founders []founder) int {
 	rank := slices.IndexFunc(founders, func(x founder) bool { return x.id.Incarnation == f.cfg.Self.Incarnation })
 	step := takeoverRetries * retryTicks
@@ -93,7 +93,8 @@ func (f *Formation) startAttempt(founders []founder) {
 	f.handlePromise(f.cfg.Self.Incarnation, wire.Promise{Ballot: b, Accepted: f.d.Accepted, Genesis: f.d.Genesis})
 }
 
-// resetWaits allows a request of kind q to every founder at once.
+// resetWaits clears every founder's retry delay for requests of kind q, so that the
+// next request is sent immediately.
 func (f *Formation) resetWaits(q requestKind) {
 	for _, x := range f.attempt.founders {
 		if p := f.find(x.addr); p != nil { // nil for this node
@@ -102,9 +103,9 @@ func (f *Formation) resetWaits(q requestKind) {
 	}
 }
 
-// attemptOutdated reports whether the attempt has to be dropped: another disk
-// responds at a founder's address, or, with Dynamic and before a genesis is
-// proposed, the set of founders has changed.
+// attemptOutdated reports whether the founders have changed since the current attempt
+// began. In Dynamic mode, before the Accept round, any change to the set of founders
+// counts. Otherwise only a different incarnation at a founder's address counts.
 func (f *Formation) attemptOutdated() bool {
 	if f.cfg.Mode == Dynamic && f.attempt.genesis == nil {
 		now, _ := f.founders()
@@ -138,7 +139,8 @@ func (f *Formation) sendRound() {
 	}
 }
 
-// handlePromise counts a promise. After the last one the Accept round begins.
+// handlePromise counts a founder's promise. When all founders have promised, the
+// Accept round begins.
 func (f *Formation) handlePromise(from cluster.Incarnation, r wire.Promise) {
 	t := f.attempt
 	i := f.founderIndex(from, r.Ballot, r.Code)
@@ -167,8 +169,8 @@ func (f *Formation) handlePromise(from cluster.Incarnation, r wire.Promise) {
 	f.handleAcceptReply(f.cfg.Self.Incarnation, wire.AcceptReply{Ballot: t.ballot})
 }
 
-// handleAcceptReply counts an acceptance. After the last one this node founds
-// the cluster.
+// handleAcceptReply counts a founder's acceptance. When all founders have accepted,
+// this node founds the cluster.
 func (f *Formation) handleAcceptReply(from cluster.Incarnation, r wire.AcceptReply) {
 	t := f.attempt
 	i := f.founderIndex(from, r.Ballot, r.Code)
@@ -212,15 +214,16 @@ func (f *Formation) founderIndex(from cluster.Incarnation, b wire.Ballot, code s
 	return i
 }
 
-// chooseGenesis returns the genesis to propose: the one accepted at the highest
-// ballot, unchanged, or a new one if there is none or if it can be given up. It
-// returns false if neither is possible.
+// chooseGenesis returns the encoded genesis record (the list of founders) to propose.
+// As in Paxos, it prefers the record that was accepted at the highest ballot. It
+// creates a new record if no founder has accepted any, or if the accepted record can
+// safely be discarded. It returns false if an accepted record can be neither reused
+// nor discarded.
 //
-// With Static, only the genesis with the highest ballot matters. With Dynamic,
-// it must be possible to give up every other reported genesis as well. Two
-// attempts may have only a founder in common whose disk was wiped since. Its
-// new disk doesn't know what the old one promised, so the genesis with the
-// higher ballot may be one that can never be committed.
+// In Static mode, only the record with the highest ballot matters. In Dynamic mode,
+// every other reported record must be safe to discard too. Two attempts may share just
+// one founder, and that founder may have lost its disk and its promise in between. The
+// record with the higher ballot may then be impossible to commit.
 func (f *Formation) chooseGenesis() ([]byte, bool) {
 	t := f.attempt
 	var instead [][]wire.Identity
@@ -249,7 +252,8 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 	return g.Encode(), true
 }
 
-// foundersOf returns the founders of all geneses that can be decoded.
+// foundersOf returns the founders named in the encoded [wire.Genesis] records. It
+// skips records that can't be decoded.
 func foundersOf(geneses [][]byte) (all []wire.Identity) {
 	for _, raw := range geneses {
 		if g, err := wire.DecodeGenesis(raw); err == nil {
@@ -259,19 +263,19 @@ func foundersOf(geneses [][]byte) (all []wire.Identity) {
 	return all
 }
 
-// blockingFounders returns nil if the accepted genesis old can be given up for
-// one with the founders of this attempt. Otherwise it returns the founders,
-// some of them missing, that prevent this.
+// blockingFounders checks whether the current attempt may discard old, a founding
+// proposal that was accepted earlier. If so, it returns nil. Otherwise it returns all
+// founders of the proposal that blocks the attempt.
 //
-// The founders of old that still respond have all just promised, which means
-// that they were not founded by it. The missing ones must be fewer than a
-// majority, so that they can't have committed anything on their own. Other
-// nodes must have taken their places: with Static at the seed addresses, with
-// Dynamic at the very addresses of the missing founders.
+// The proposal's founders that still respond have all just promised, so they are in no
+// cluster. Its missing founders must be fewer than a majority, so that they can't have
+// committed anything on their own. Other nodes must have taken their places: in Static
+// mode at the seed addresses, in Dynamic mode at the addresses of the missing
+// founders.
 //
-// The missing ones must be a minority also for each genesis that was given up
-// in favour of old. A founder that promised back then may have been founded by
-// that genesis later, together with one that seemed gone but had only moved.
+// The majority rule also applies to each superseded proposal in old.Instead. A founder
+// that promised back then may later have founded a cluster from that proposal,
+// together with a founder that seemed lost but had only moved.
 func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	for _, founders := range slices.Concat(old.Instead, [][]wire.Identity{old.Founders}) {
 		if len(missing(founders, f.attempt.founders)) >= len(founders)/2+1 {
@@ -291,8 +295,8 @@ func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 	return nil
 }
 
-// blockedFor reports whether an attempt with the same founders has already
-// failed because of a genesis that can't be given up.
+// blockedFor reports whether an attempt with the given founders has already failed
+// because an earlier founding proposal can't safely be discarded.
 func (f *Formation) blockedFor(now []founder) bool {
 	return f.blocked != nil && sameFounders(f.blocked.founders, now)
 }

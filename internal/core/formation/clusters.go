@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// seesCluster reports whether this node has seen a cluster with its cluster
-// name. A cluster whose members fell silent still counts, until another node
-// responds at their addresses or this process ends.
+// seesCluster reports whether a peer was last seen as a member of a cluster with the
+// configured name. A peer that has stopped responding still counts, until another node
+// responds at its address or this process ends.
 func (f *Formation) seesCluster() bool {
 	return f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) }) != nil
 }
@@ -27,11 +27,10 @@ func (f *Formation) clusters() []cluster.ClusterID {
 	return slices.Compact(ids)
 }
 
-// provenGenesis returns a genesis that is known to have been committed and that
-// names this node as a founder, or nil. There are two cases. Either a member
-// reports the ID of the genesis that this node has accepted. Or a member reports
-// a genesis that this node accepted earlier and then replaced by another; that
-// other genesis can't be committed any more.
+// provenGenesis returns the encoded founding record of an existing cluster if that
+// record names this node as a founder, or nil. The record is either the proposal that
+// this node has currently accepted, or an earlier proposal that a member reports. An
+// earlier proposal counts only if the current proposal can no longer be committed.
 func (f *Formation) provenGenesis() []byte {
 	if f.d.Stage != wire.Accepted || f.genesisUnreadable() {
 		return nil
@@ -49,9 +48,9 @@ func (f *Formation) provenGenesis() []byte {
 	return nil
 }
 
-// acceptedIsDead reports whether one of the founders of the accepted genesis is
-// in another cluster. Then it was not founded by that genesis and never will
-// be. As every founder is needed, nobody was.
+// acceptedIsDead reports whether this node's accepted founding proposal can never be
+// committed, because one of its founders is in a different cluster. A commit needs
+// every founder.
 func (f *Formation) acceptedIsDead() bool {
 	return f.accepted != nil && f.findPeer(func(p *peer) bool {
 		return p.inCluster(f.cfg.Cluster) && p.hello.ClusterID != f.acceptedID && f.accepted.Has(p.hello.Self.Incarnation)
@@ -68,10 +67,10 @@ func (f *Formation) rolledBack() bool {
 	return f.d.Stage != wire.Accepted && f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) && p.namesSelf }) != nil
 }
 
-// joinTarget returns the cluster to join, and whether there is one. With a pin,
-// this is the pinned cluster. Otherwise it is the only cluster with this name
-// that responds, unless this node has accepted a genesis that may have been
-// committed.
+// joinTarget returns the ID of the cluster to join, or false if this node can't join
+// any. If a pin file ties the node to a cluster, only that cluster qualifies.
+// Otherwise exactly one cluster with the configured name must respond, and the node
+// must hold no founding proposal that may have been committed.
 func (f *Formation) joinTarget() (cluster.ClusterID, bool) {
 	ids := f.clusters()
 	switch {

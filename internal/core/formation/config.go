@@ -52,14 +52,14 @@ type Config struct {
 	// Expect is the number of founders for Dynamic, including this node; at
 	// least 2. The other modes ignore it.
 	Expect int
-	// Pin is the ID of the cluster that this node belonged to according to its
-	// pin file, or zero if there is none. See pin.go.
+	// Pin is the ID of this node's former cluster, or zero. It comes from the pin file,
+	// which is kept outside the data directory. See pin.go.
 	Pin     cluster.ClusterID
 	PinPath string // path of the pin file, used in messages only
 	// Nonce is 16 random bytes that the caller draws at each start.
 	Nonce []byte
-	// TickMillis is the length of a tick in milliseconds; 0 means 100. It is
-	// used only for the durations in reasons.
+	// TickMillis is the length of a tick in milliseconds; 0 means 100. It is used only to
+	// print durations in diagnostic messages.
 	TickMillis int
 }
 

@@ -1,5 +1,6 @@
-// Package formation founds a cluster, or joins one, for a node that belongs to
-// none. docs/formation.md describes its guarantees and limits, and
+// Package formation founds a cluster, or joins one, for a node that is not yet a
+// member. Founding means agreeing on a genesis record, which names the first members.
+// docs/formation.md describes its guarantees and limits, and
 // docs/formation-protocol.md the protocol.
 //
 // The package is deterministic. Ticks, requests and responses go into a

@@ -12,15 +12,16 @@ type Durable struct {
 	Stage    wire.Stage  `json:"stage"`    // "" means wire.Blank
 	Promised wire.Ballot `json:"promised"` // lower ballots are refused; never decreases
 	Accepted wire.Ballot `json:"accepted"` // ballot of Genesis; zero if none was accepted
-	// Genesis is the accepted genesis or, if Founded is set, the one that
-	// founded the cluster. The slice is never modified.
+	// Genesis is the founding proposal that this node has accepted, an encoded
+	// [wire.Genesis]. If Founded is set, the cluster was founded from it. The slice is
+	// never modified.
 	Genesis   []byte            `json:"genesis,omitempty"`
 	ClusterID cluster.ClusterID `json:"cluster_id"`          // set for members, and kept after removal
 	Founded   bool              `json:"founded,omitempty"`   // this node is a founder; false if it joined
 	Tombstone uint64            `json:"tombstone,omitempty"` // log index of the removal, for stage wire.Removed
-	// Abandoned holds the cluster IDs of the geneses that an operator has
-	// abandoned at this node. They are never accepted again. See
-	// [Formation.Abandon]. The slice is never modified.
+	// Abandoned holds the cluster IDs of the founding proposals that an operator has
+	// abandoned at this node. They are never accepted again. See [Formation.Abandon]. The
+	// slice is never modified.
 	Abandoned []cluster.ClusterID `json:"abandoned,omitempty"`
 }
 

@@ -7,9 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// dynamicFounders implements founders for Dynamic. A node that has accepted a
-// genesis founds with the same founders, or with those that now have their
-// addresses. All others wait for that.
+// dynamicFounders implements the founders method for Dynamic mode. If this node has
+// accepted a founding proposal, the result is that of acceptedFounders. If only a peer
+// has accepted a proposal, the result is a problem, so that this node waits for the
+// peer.
 func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	eligible := f.eligible()
 	if f.accepted != nil {
@@ -37,8 +38,8 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 }
 
 // conflictingPeers returns the problems that prevent any new founding: peers that
-// expect another number of founders, peers whose pin names a cluster, and peers
-// that have never responded.
+// expect another number of founders, peers that a pin file ties to an existing
+// cluster, and peers that have never responded.
 func (f *Formation) conflictingPeers() []problem {
 	var problems []problem
 	for p := range f.allPeers() {
@@ -53,9 +54,9 @@ func (f *Formation) conflictingPeers() []problem {
 	return problems
 }
 
-// notMutuallyVisible returns the problem that too few eligible nodes see each
-// other. If some of them were met only a moment ago, it returns instead that
-// their next response is awaited.
+// notMutuallyVisible returns the problems to report when too few eligible nodes can
+// reach each other: whyFirstAnswer for each peer that appeared only a moment ago, or
+// whyNotVisible if there is no such peer.
 func (f *Formation) notMutuallyVisible(eligible []*peer) []problem {
 	var problems []problem
 	for _, p := range eligible {
@@ -113,9 +114,9 @@ func (f *Formation) pickFounders(eligible []*peer) []founder {
 	return nil
 }
 
-// acceptedFounders returns the founders of the genesis that this node has
-// accepted. A founder that doesn't respond is replaced by the node that now
-// responds at its address.
+// acceptedFounders returns the founders named in this node's accepted founding
+// proposal, or the problems that make them unavailable. A founder that doesn't respond
+// is replaced by the node that now responds at its address.
 func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 	var founders []founder
 	var problems []problem
@@ -137,9 +138,9 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 	return f.checkDistinct(founders, problems)
 }
 
-// checkDistinct returns the founders, sorted by incarnation. If there are
-// problems, it returns those instead, and adds one for each founder that has the
-// same identity, name or address as another.
+// checkDistinct appends a problem for each founder that shares its identity, name or
+// address with another founder. If the list of problems is then empty, it returns the
+// founders sorted by incarnation. Otherwise it returns only the problems.
 func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]founder, []problem) {
 	for i, x := range founders {
 		if code, with := findConflict(x, founders[:i]); code != "" {
@@ -153,8 +154,8 @@ func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]fou
 	return founders, nil
 }
 
-// findOrSelf returns the peer at addr. This node's own address may not be among
-// the peers; it then returns a new peer for it.
+// findOrSelf returns the peer at addr. If there is no such peer, addr is taken to be
+// this node's own address, and findOrSelf returns a new peer for this node.
 func (f *Formation) findOrSelf(addr string) *peer {
 	if p := f.find(addr); p != nil {
 		return p
@@ -162,11 +163,10 @@ func (f *Formation) findOrSelf(addr string) *peer {
 	return &peer{addr: addr, self: true}
 }
 
-// checkFounders checks the founders in a Prepare and returns an empty code if
-// this node may promise. This node must see all the others. No second group of
-// the expected size may be visible, because both could found a cluster. A
-// genesis that one of the founders has accepted takes precedence over these
-// rules.
+// checkFounders checks the founders listed in a Prepare request, and returns an empty
+// code if this node may promise. This node must be able to reach every other founder.
+// Also, the visible nodes must be too few to found two clusters, unless a listed
+// founder has already accepted a founding proposal.
 func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 	if len(founders) != f.cfg.Expect {
 		return codeExpect, f.describeFounding()

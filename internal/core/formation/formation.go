@@ -110,8 +110,8 @@ func (f *Formation) dispatch(addr string, h wire.Hello, r wire.Response) {
 	}
 }
 
-// handleProbeReply records the peer's founding genesis and the addresses that
-// it knows.
+// handleProbeReply records the addresses that peer p knows and, if p is a member, the
+// record from which its cluster was founded.
 func (f *Formation) handleProbeReply(p *peer, r wire.ProbeReply) {
 	if f.cfg.Mode == Dynamic && !p.probed {
 		p.wait[probeRequest] = 1 // the peer listed whom it sees before it had met this node: ask again
@@ -169,10 +169,10 @@ func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
 	f.proceed()
 }
 
-// PeerConnected handles the Hello of a node whose requests are refused because
-// this node is in no cluster yet. If the response to a join request was lost, the
-// sender may be a member of the cluster that has added this node. So its address
-// is probed like a seed.
+// PeerConnected adds the address in h to the addresses to probe. It is called when
+// this node refuses a peer's requests because this node is in no cluster yet. The
+// peer's cluster may in fact have added this node, if the response to a join request
+// was lost.
 func (f *Formation) PeerConnected(h wire.Hello) {
 	if f.done || h.Cluster != f.cfg.Cluster || f.cfg.Mode == Single {
 		return
@@ -229,8 +229,8 @@ func (f *Formation) proceed() {
 	f.probeAll()
 }
 
-// genesisUnreadable reports whether this node accepted a genesis that it can't
-// decode. It then does nothing that could contradict that genesis.
+// genesisUnreadable reports whether this node can't decode the founding proposal that
+// it has accepted. Such a node does nothing that could contradict the proposal.
 func (f *Formation) genesisUnreadable() bool { return f.d.Stage == wire.Accepted && f.accepted == nil }
 
 // setAccepted updates the fields that are derived from d.Genesis.
@@ -252,8 +252,8 @@ func (f *Formation) setAccepted() {
 	}
 }
 
-// becomeFounder makes this node a member of the cluster founded by the genesis
-// raw, and sends a Commit to the addresses in notify.
+// becomeFounder makes this node a founding member of a cluster. raw is the cluster's
+// encoded [wire.Genesis]. A Commit request is sent to each address in the notify list.
 func (f *Formation) becomeFounder(raw []byte, notify []string) {
 	g, err := wire.DecodeGenesis(raw)
 	if err != nil {
@@ -268,9 +268,9 @@ func (f *Formation) becomeFounder(raw []byte, notify []string) {
 	}
 }
 
-// foundAlone founds a cluster of one node. It does nothing if this node has
-// accepted a genesis with other founders, because they may have founded a
-// cluster by it.
+// foundAlone founds a cluster of one node. It does nothing if this node has accepted a
+// proposal to found a cluster with other nodes, because that cluster may already
+// exist.
 func (f *Formation) foundAlone() {
 	if f.d.Stage == wire.Accepted {
 		return
@@ -303,8 +303,8 @@ func (f *Formation) Effects() Effects {
 	return out
 }
 
-// reportReasons adds a Forming event if the reasons have changed. It is called
-// once per tick.
+// reportReasons emits a Forming event if the reasons why this node is in no cluster
+// have changed. It is called once per tick.
 func (f *Formation) reportReasons() {
 	if f.done {
 		return

@@ -68,7 +68,8 @@ func (f *Formation) founders() ([]founder, []problem) {
 	return f.staticFounders()
 }
 
-// staticFounders implements founders for Static: one node at each seed address.
+// staticFounders implements the founders method for Static mode, in which the founders
+// are the nodes at the seed addresses.
 func (f *Formation) staticFounders() ([]founder, []problem) {
 	var list []founder
 	var problems []problem

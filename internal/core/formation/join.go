@@ -52,8 +52,8 @@ func (f *Formation) nextMember(id cluster.ClusterID) string {
 	return lowest
 }
 
-// joinFailed lets the next member be asked soon, if the failed call was the
-// current request to join.
+// joinFailed handles a failed call to addr. If the call was the current join request,
+// it shortens the wait before the next member is asked.
 func (f *Formation) joinFailed(addr string) {
 	if f.joinInFlight && addr == f.joinAddr {
 		f.joinInFlight, f.joinWait = false, min(f.joinWait, retryTicks)
@@ -87,8 +87,8 @@ func (f *Formation) handleJoinReply(p *peer, r wire.JoinReply) {
 	f.joinReply = &r
 }
 
-// findSelf returns this node's entry in the membership of the cluster that it
-// asked.
+// findSelf returns this node's entry in r.Membership. It returns false if there is no
+// such entry, or if the membership is not that of the cluster with the given ID.
 func (f *Formation) findSelf(id cluster.ClusterID, r wire.JoinReply) (cluster.Member, bool) {
 	if r.Membership == nil || r.Membership.ID != id {
 		return cluster.Member{}, false
@@ -97,8 +97,9 @@ func (f *Formation) findSelf(id cluster.ClusterID, r wire.JoinReply) (cluster.Me
 	return m, ok && m.Incarnation == f.cfg.Self.Incarnation
 }
 
-// finishJoin ends the formation: the node is a learner of cluster id. It drops
-// the accepted genesis, which can't be committed any more.
+// finishJoin records that this node has joined a cluster as a learner; via is the
+// address of the member that responded. Any accepted founding proposal is dropped,
+// because it can no longer be committed.
 func (f *Formation) finishJoin(via string, id cluster.ClusterID, r wire.JoinReply) {
 	f.d.Stage, f.d.ClusterID, f.d.Founded = wire.InCluster, id, false
 	f.d.Accepted, f.d.Genesis = wire.Ballot{}, nil

@@ -51,8 +51,8 @@ func (p *peer) inCluster(name string) bool {
 	return p.hasHello && p.hello.Stage == wire.InCluster && !p.hello.ClusterID.IsZero() && p.hello.Cluster == name
 }
 
-// setAttemptNack records whether the peer takes part in this node's attempt. An
-// empty code means that it does.
+// setAttemptNack records why the peer refused this node's founding attempt. An empty
+// code means that the peer did not refuse.
 func (p *peer) setAttemptNack(code, why string) {
 	p.attemptNack = nil
 	if code != "" {
@@ -169,9 +169,10 @@ func (f *Formation) probeAll() {
 // needed reports whether the node at p's address may be needed as a founder.
 func (f *Formation) needed(p *peer) bool { return p.configured() || f.cfg.Mode == Dynamic }
 
-// retrySilentPeers allows a Probe to all silent peers at once, unless the
-// node with incarnation who already responds. A node that has just started sends
-// requests, and it may be one of the silent peers.
+// retrySilentPeers clears the probe delay of unresponsive peers when a request
+// arrives, because the sender may be such a peer that has just started. The argument
+// is the sender's incarnation. If the sender already responds to probes, nothing
+// changes.
 func (f *Formation) retrySilentPeers(who cluster.Incarnation) {
 	if f.findPeer(func(p *peer) bool { return p.live && p.hello.Self.Incarnation == who }) != nil {
 		return

@@ -19,8 +19,8 @@ import (
 // writing its pin and before the Save, it still has the accepted genesis and
 // continues with it, regardless of the pin.
 
-// Pinned returns the ID of the pinned cluster if this node may join only that
-// one, and zero otherwise.
+// Pinned returns the ID of the cluster to which the pin file restricts this node, or
+// zero if the node is not restricted.
 func (f *Formation) Pinned() cluster.ClusterID {
 	if f.pinned() {
 		return f.cfg.Pin
@@ -32,8 +32,8 @@ func (f *Formation) pinned() bool {
 	return !f.done && !f.cfg.Pin.IsZero() && f.accepted == nil && !f.genesisUnreadable()
 }
 
-// explainOwnPin explains that this node has lost its disk and that no member of
-// its pinned cluster responds.
+// explainOwnPin explains that this node has lost its disk, and that no member of its
+// former cluster, which the pin file names, responds.
 func (f *Formation) explainOwnPin() []event.Reason {
 	reasons := []event.Reason{f.reason(whyPinned, nil)}
 	for p := range f.allPeers() {

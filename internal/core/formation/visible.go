@@ -7,7 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// dynamicProblemWith is the part of problemWith for Dynamic.
+// dynamicProblemWith makes the checks of problemWith that apply only in Dynamic mode.
+// It returns a problem code, or "".
 func (f *Formation) dynamicProblemWith(p *peer) string {
 	switch {
 	case p.hello.Expect == f.cfg.Expect:
@@ -64,7 +65,8 @@ func (f *Formation) visibleChanged() bool {
 	return true
 }
 
-// findAccepted returns an eligible peer that has accepted a genesis, or nil.
+// findAccepted returns an eligible peer that has accepted a proposal to found a
+// cluster, or nil.
 func findAccepted(eligible []*peer) *peer {
 	k := slices.IndexFunc(eligible, func(p *peer) bool { return p.hello.Stage == wire.Accepted })
 	if k < 0 {

@@ -51,8 +51,9 @@ func (f *Formation) reasons() []event.Reason {
 	return f.explainNotFounded()
 }
 
-// reason returns the reason that package diagnose has under key. It adds the
-// facts about this node and, unless it is nil, about peer p.
+// reason builds a Reason from the message template that key names in package diagnose.
+// facts holds name-value pairs for the template. Pairs that describe this node, and p
+// if it is not nil, are added.
 func (f *Formation) reason(key string, p *peer, facts ...any) event.Reason {
 	facts = append(facts, "seeds", f.cfg.Seeds, "expect", f.cfg.Expect, "cluster name", f.cfg.Cluster,
 		"pin", f.cfg.Pin, "pin file", cmp.Or(f.cfg.PinPath, "the pin"))
@@ -130,7 +131,8 @@ func (f *Formation) explainFounders(x problem) event.Reason {
 	return f.reason(x.code, x.peer, "founders", names(identities(f.pickFounders(eligible))))
 }
 
-// explainCoFounder explains that a founder of the accepted genesis is missing.
+// explainCoFounder explains that a node with which this node has agreed to found a
+// cluster is unavailable.
 func (f *Formation) explainCoFounder(x problem) event.Reason {
 	key := x.code
 	if x.peer != nil && f.problemWith(x.peer) != whyUnreachable {
@@ -142,7 +144,7 @@ func (f *Formation) explainCoFounder(x problem) event.Reason {
 	return r
 }
 
-// explainJoining explains how far the request to join a cluster is.
+// explainJoining describes the progress of this node's request to join a cluster.
 func (f *Formation) explainJoining() event.Reason {
 	id, _ := f.joinTarget()
 	key, cause := whyPending, ""
@@ -252,7 +254,8 @@ func (f *Formation) explainNotFounded() []event.Reason {
 	return append(reasons, founders[0].reason(key, "count", len(founders), "founders", names(identities(founders))))
 }
 
-// reason returns a reason about a founder.
+// reason builds a Reason about founder x from the message template that key names.
+// facts holds name-value pairs for the template.
 func (x founder) reason(key string, facts ...any) event.Reason {
 	return diagnose.About(x.id.NodeID, x.addr, key, append(facts, "name", x.id.Name)...)
 }
@@ -275,8 +278,8 @@ func (f *Formation) explainAttempt() []event.Reason {
 	return reasons
 }
 
-// explainBlocked explains which accepted genesis prevents founding, and how to
-// give it up.
+// explainBlocked explains which earlier proposal prevents founding, and how an
+// operator can abandon that proposal.
 func (f *Formation) explainBlocked() event.Reason {
 	if len(f.blocked.genesis.Founders) == 0 {
 		return f.reason(whyBlocked+":unreadable", nil)
@@ -303,8 +306,8 @@ func (f *Formation) explainBlocked() event.Reason {
 	return f.reason(whyBlocked+":several", nil, f.abandonFacts(silent, "gone", silent)...)
 }
 
-// silentFounders returns the names of the founders that don't respond, from
-// every genesis in the promises of the last attempt.
+// silentFounders returns the sorted names of unresponsive founders. It considers every
+// founding proposal that was reported during the last, blocked attempt.
 func (f *Formation) silentFounders() []string {
 	var names []string
 	for _, i := range f.blocked.reported {
@@ -321,8 +324,9 @@ func (f *Formation) isLive(i wire.Identity) bool {
 	return sameIncarnation(i, f.cfg.Self) || f.livePeer(i) != nil
 }
 
-// abandonFacts adds to facts how an operator gives up an accepted genesis after
-// founders were lost for good.
+// abandonFacts appends to facts the name-value pairs for a message that tells an
+// operator how to abandon a founding proposal. The first argument names the lost
+// founders.
 func (f *Formation) abandonFacts(gone []string, facts ...any) []any {
 	accepted, command := f.acceptedNames(), diagnose.Part("abandon")
 	if len(accepted) > 1 {
@@ -331,8 +335,8 @@ func (f *Formation) abandonFacts(gone []string, facts ...any) []any {
 	return append(facts, "or give them up", command, "gone names", strings.Join(gone, ","), "accepted", accepted)
 }
 
-// coFounders names the other founders of the genesis that this node has
-// accepted, for messages.
+// coFounders returns the names of the nodes with which this node has agreed to found a
+// cluster, as text for messages.
 func (f *Formation) coFounders() string {
 	if f.accepted == nil {
 		return "others"
@@ -340,8 +344,9 @@ func (f *Formation) coFounders() string {
 	return names(slices.DeleteFunc(slices.Clone(f.accepted.Founders), func(i wire.Identity) bool { return sameIncarnation(i, f.cfg.Self) }))
 }
 
-// listVisible lists this node and its eligible peers. If visible is larger than
-// their number, it adds how many more nodes only the peers see.
+// listVisible lists this node and its eligible peers, as text for messages. The last
+// argument is the total number of nodes that any of them can reach. If that total is
+// larger than the list, the text also counts the unlisted nodes.
 func (f *Formation) listVisible(eligible []*peer, visible int) string {
 	words := []string{"this node"}
 	for _, p := range eligible {

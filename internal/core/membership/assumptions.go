@@ -49,8 +49,8 @@ func (a assumption) valid() bool {
 	return false
 }
 
-// changeSettings changes the settings of the policy, all at once, because one may be
-// valid only together with another.
+// changeSettings applies the "set" assumptions to the policy. It applies them
+// together, because a setting may be valid only in combination with another setting.
 func (x *simulation) changeSettings(all []assumption) error {
 	edits := map[string]string{}
 	for _, a := range all {
@@ -96,8 +96,8 @@ func (x *simulation) assume(a assumption) error {
 	return nil
 }
 
-// remove removes a member as an operator would, or sets x.refused. If it is the
-// leader, another voter becomes the leader first.
+// remove simulates an operator's removal of m, and sets x.refused if the removal is
+// refused. If m is the leader, another voter becomes the leader first.
 func (x *simulation) remove(m MemberState) {
 	v := newView(x.State, x.policy)
 	c, why := PlanRemove(x.State, x.policy, m.Member.ID, false)
@@ -125,8 +125,9 @@ func (x *simulation) healthyMember(m cluster.Member) MemberState {
 	return MemberState{Member: m, Match: x.LastIndex, Active: true, ActiveTicks: x.policy.StabilityTicks, CaughtUp: true}
 }
 
-// findMember returns the index of the member with the given name or ID. If two
-// members have the name, it returns the one with the new disk.
+// findMember returns the index of the member with the given name or ID. A node that
+// rejoined with a new disk may be listed twice under one name; findMember then picks
+// the newer member.
 func (x *simulation) findMember(text string) (int, error) {
 	found := -1
 	var names []string

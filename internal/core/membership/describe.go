@@ -49,8 +49,8 @@ func (x *simulation) labels(ids ...cluster.NodeID) string {
 	return diagnose.Names(names)
 }
 
-// label returns the name of a member. If it has replaced another member of that name, or is
-// being replaced, label adds which of the two it is.
+// label returns m's name. If ms lists the node twice because it rejoined after losing
+// its disk, label appends "(old disk)" or "(new disk)".
 func label(ms []MemberState, m MemberState) string {
 	for _, o := range ms {
 		switch {

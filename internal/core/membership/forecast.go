@@ -81,7 +81,8 @@ func (x *simulation) run() {
 	}
 }
 
-// plan returns the result of Plan, also if there is no leader any more.
+// plan calls Plan on the simulated cluster. If the cluster has no leader, it returns
+// an empty change with the reason that there is no quorum.
 func (x *simulation) plan() (Change, Why) {
 	if x.leaderless {
 		v := newView(x.State, x.policy)
@@ -120,7 +121,7 @@ func (x *simulation) apply(c Change, why Why) {
 	x.elect()
 }
 
-// elect chooses a new leader if the current one has failed or lost its vote.
+// elect chooses a new leader if the current leader has failed or is no longer a voter.
 func (x *simulation) elect() {
 	m, ok := find(x.Members, x.Leader)
 	if x.Leader == 0 && !x.leaderless || ok && m.Active && m.Member.Role == cluster.Voter {

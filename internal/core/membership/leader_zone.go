@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// maxLeaderLag is how many entries a voter may lag before it becomes the leader.
-// Raft sends it the rest first, and accepts no proposals meanwhile.
+// maxLeaderLag is how many entries a voter may lag and still be chosen for a
+// leadership transfer. Raft accepts no proposals while it sends the voter the missing
+// entries.
 const maxLeaderLag = 64
 
 // moveLeader transfers leadership to a voter in a more preferred zone, if one is ready.

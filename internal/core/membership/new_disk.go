@@ -14,47 +14,52 @@ func replaces(a, b MemberState) bool {
 	return a.Member.Replaces == b.Member.ID && a.Member.ID != b.Member.ID
 }
 
-// withinPair reports whether the swap is between a wiped member and its replacement.
+// withinPair reports whether both members of the swap are the same node, before and
+// after it lost its disk.
 func (s swap) withinPair() bool { return replaces(s.in, s.out) || replaces(s.out, s.in) }
 
-// blockedByPair reports whether the learner m can't become a voter because of the
-// other member of its pair. The new member has to wait until the old one has been
-// removed, the old one only if the new one is a voter. The member besides is
-// ignored.
+// blockedByPair reports whether learner m can't be promoted because ms lists the same
+// node twice, with its old disk and with a new disk. The new member is blocked until
+// the old member is removed. The old member is blocked while the new member is a
+// voter. The last argument is the ID of a member to ignore.
 func blockedByPair(ms []MemberState, m MemberState, besides cluster.NodeID) bool {
 	return slices.ContainsFunc(ms, func(o MemberState) bool {
 		return o.Member.ID != besides && (replaces(m, o) || o.Member.Role == cluster.Voter && replaces(o, m))
 	})
 }
 
-// substitutes returns the learners that can replace the voter out at once.
+// substitutes returns the learners that are ready to be promoted in place of the given
+// voter.
 func (v *view) substitutes(out MemberState) []MemberState {
 	return slices.DeleteFunc(slices.Clone(v.learners), func(m MemberState) bool {
 		return v.promotionBlocker(m) != "" || blockedByPair(v.Members, m, out.Member.ID)
 	})
 }
 
-// replacementReady reports whether the voter m is silent, and the same node with a new disk is
-// ready to take its vote.
+// replacementReady reports whether voter m is unresponsive, and its node has rejoined
+// with a new disk as a learner that is ready for promotion.
 func (v *view) replacementReady(m MemberState) bool {
 	return !m.Active && slices.ContainsFunc(v.substitutes(m), func(s MemberState) bool { return replaces(s, m) })
 }
 
-// replacementOf returns the active member that replaces m after m has lost its disk.
+// replacementOf returns the member as which m's node rejoined after losing its disk.
+// It returns false if there is no such member, or if that member is not active.
 func (v *view) replacementOf(m MemberState) (MemberState, bool) {
 	return first(v.Members, func(o MemberState) bool { return o.Active && replaces(o, m) })
 }
 
-// activePartner returns the other member of m's pair if both are active and the
-// learner m is not promoted for that reason.
+// activePartner returns the member that blocks the promotion of learner m because it
+// is listed as the same node with another disk (see blockedByPair). It returns false
+// unless both members are active.
 func (v *view) activePartner(m MemberState) (MemberState, bool) {
 	return first(v.Members, func(o MemberState) bool {
 		return m.Active && o.Active && (replaces(m, o) || o.Member.Role == cluster.Voter && replaces(o, m))
 	})
 }
 
-// removeReplaced removes silent learners whose replacement is active. There is no
-// reason to wait, because their data was lost with their disk.
+// removeReplaced removes each unresponsive learner whose node has rejoined with a new
+// disk and is active. There is no reason to wait, because the learner's data was lost
+// with the old disk.
 func (v *view) removeReplaced() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
 		_, ok := v.replacementOf(m)

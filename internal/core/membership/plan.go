@@ -64,7 +64,8 @@ func (v *view) blocker() *event.Reason {
 	return nil
 }
 
-// blocked returns the reason with the given key, about the whole cluster.
+// blocked builds a Reason about the whole cluster from the message template that key
+// names.
 func (v *view) blocked(key string) *event.Reason {
 	r := diagnose.Reason(key, v.facts()...)
 	return &r

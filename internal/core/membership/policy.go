@@ -19,8 +19,8 @@ type Policy struct {
 	RemoveTicks        int      // when a silent learner is removed if nothing depends on it; 0 means never
 	LeaderZones        []string // preferred zones of the leader, best first
 
-	// Tick is the length of a tick, used in the text of reasons only. If it is 0,
-	// they count ticks.
+	// Tick is the length of a tick. It is used only to print durations in messages. If it
+	// is 0, durations are printed in ticks.
 	Tick cluster.Duration
 }
 
@@ -32,8 +32,8 @@ const (
 	defaultJoinExpiry     = cluster.Duration(10 * time.Minute)
 )
 
-// PolicyOf converts p with its defaults filled in. A duration that is not zero
-// becomes at least one tick.
+// PolicyOf converts the durations of p to ticks of the given length, and fills in
+// defaults. A nonzero duration becomes at least one tick.
 func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 	ticks := func(d, otherwise cluster.Duration) int {
 		if d = cmp.Or(d, otherwise); d < 0 {
@@ -53,10 +53,10 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 	}
 }
 
-// Target returns the number of voters that a cluster with so many members should
-// have: the largest odd number that exceeds neither the members nor
-// Policy.TargetVoters. With the default policy that is 5, or 3 with fewer than
-// five members, or 1 with fewer than three.
+// Target returns the number of voters that a cluster with the given number of members
+// should have: the largest odd number that exceeds neither the members nor
+// Policy.TargetVoters. With the default policy that is 5, or 3 with fewer than five
+// members, or 1 with fewer than three.
 func Target(members int, p Policy) int {
 	n := min(members, cmp.Or(p.TargetVoters, cluster.DefaultTargetVoters))
 	if n%2 == 0 {
@@ -66,7 +66,7 @@ func Target(members int, p Policy) int {
 }
 
 // ZoneRank returns the position of a zone among the preferred zones of the leader, 0
-// for the best. All other zones have the same, highest rank.
+// for the best. Zones that are not listed share the last position.
 func (p Policy) ZoneRank(zone string) int {
 	if i := slices.Index(p.LeaderZones, zone); i >= 0 {
 		return i

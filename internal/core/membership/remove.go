@@ -34,8 +34,9 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 	return v.removeVoter(m)
 }
 
-// removeVoter removes the voter gone. To make the number of voters odd, it promotes
-// as many learners as the target allows, or else demotes a voter.
+// removeVoter returns the change that removes the given voter, or the reason for
+// refusing it. To make the number of voters odd, it promotes as many learners as the
+// target allows, or else demotes a voter.
 func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	kept := without(v.voters, []MemberState{gone})
 	target := Target(countMembers(without(v.Members, []MemberState{gone})), v.policy)
@@ -69,8 +70,9 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	return v.refuse(gone, codeQuorum+":remove", "active", countActive(kept), "voters", len(kept))
 }
 
-// refuseBelowMinimum refuses to remove the voter gone, because only left voters
-// would remain.
+// refuseBelowMinimum returns the refusal for a removal that would leave fewer than the
+// minimum number of voters. Its arguments are the voter to remove and the number of
+// voters that would remain.
 func (v *view) refuseBelowMinimum(gone MemberState, left int) (Change, *event.Reason) {
 	setting := "target-voters"
 	if v.policy.MinVoters > 0 {

@@ -29,8 +29,9 @@ func (v *view) silentTooLong(m MemberState) bool {
 	return !m.Active && v.policy.RemoveTicks > 0 && m.SilentTicks >= v.policy.RemoveTicks
 }
 
-// neededForTarget reports whether the members in gone must stay so that the cluster keeps
-// its number of voters. The target number of voters depends on the number of members.
+// neededForTarget reports whether removing the given members would lower the target
+// number of voters to less than the current number. The target depends on the number
+// of members.
 func (v *view) neededForTarget(gone []MemberState) bool {
 	target := Target(countMembers(without(v.Members, gone)), v.policy)
 	return target < v.target && target < len(v.voters)

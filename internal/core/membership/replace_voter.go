@@ -8,10 +8,10 @@ func (v *view) isDead(m MemberState) bool {
 
 func (v *view) dead() []MemberState { return where(v.voters, v.isDead) }
 
-// replaceVoters replaces dead voters, and voters whose disk was lost, by learners
-// that are ready, all in one change. The number of voters stays the same, and the
-// active ones are a majority of it already. So the change is safe even if all new
-// voters fail.
+// replaceVoters replaces dead voters, and voters whose disk was lost, by learners that
+// are ready, all in one change. The number of voters stays the same, and the remaining
+// active voters already form a majority. So the change is safe even if all new voters
+// fail.
 func (v *view) replaceVoters() (Change, Why) {
 	var c Change
 	var why Why
@@ -32,9 +32,10 @@ func (v *view) replaceVoters() (Change, Why) {
 	return c, why
 }
 
-// bestReplacement returns the next voter to replace and the learner that replaces
-// it. It prefers the swap that spreads the votes best over the zones, and then one
-// within a pair.
+// bestReplacement picks a voter that is dead or has lost its disk, and a learner to
+// promote in its place. It skips the members in the used list. It prefers the swap
+// that spreads the voters best over the zones. On a tie, it prefers a learner that is
+// the voter's own node with a new disk.
 func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, found bool) {
 	for _, out := range without(v.voters, used) {
 		if !v.replacementReady(out) && !v.isDead(out) {
@@ -51,10 +52,10 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 	return best, found
 }
 
-// demoteDead demotes dead voters that no learner can replace, if the minimum number
-// of voters allows it. It demotes them in pairs, so that the number of voters stays
-// odd: of five voters with two dead, all others are needed for a quorum; of three
-// voters, only two.
+// demoteDead demotes dead voters that no learner can replace, if the minimum number of
+// voters allows it. It demotes them in pairs, so that the number of voters stays odd.
+// For example, demoting two dead voters out of five lowers the quorum from three to
+// two.
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
 	n := min(len(dead), len(v.voters)-v.minVoters)

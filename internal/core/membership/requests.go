@@ -9,12 +9,12 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// PlanPromote returns the change for an operator's request to promote a learner. It
-// is the change that [Plan] would return if the member had not been announced as a
-// learner. If the learner could vote but there are enough voters, it
-// returns neither a change nor a reason: the learner is on standby from then on, and
-// is promoted when the policy wants one more voter. If the promotion is refused,
-// PlanPromote returns the reason and an empty change.
+// PlanPromote returns the change for an operator's request to promote a learner. It is
+// the change that [Plan] would return if no operator had asked to keep the member a
+// learner. If the learner could vote but there are enough voters, it returns neither a
+// change nor a reason: the learner is on standby from then on, and is promoted when
+// the policy wants one more voter. If the promotion is refused, PlanPromote returns
+// the reason and an empty change.
 //
 // The codes unknown_member, already_removed and not_learner are final. After any other
 // code the caller can try again later.
@@ -50,19 +50,19 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	return Change{}, &why
 }
 
-// NotJoined returns the reason why a member that is only announced can't be
-// promoted.
+// NotJoined returns the reason for refusing to promote a member that an operator has
+// announced, but whose node has not joined yet.
 func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {
 	return diagnose.Refused(id, codeNotThere, "addresses", strings.Join(a.Addrs(), " or "))
 }
 
-// PlanStandDown returns the change in which a voter that is about to stop gives its
-// vote to a standby. If it keeps its vote, PlanStandDown returns the reason and an
-// empty change. The caller must set [MemberState.Stopping], so that the member isn't
-// promoted again before it stops.
+// PlanStandDown returns the change that demotes a voter that is about to stop, and
+// promotes a standby learner in its place. If that is impossible, PlanStandDown
+// returns the reason and an empty change. The caller must set [MemberState.Stopping],
+// so that the member isn't promoted again before it stops.
 //
-// The reason's codes are those of [PlanRemove] except below_floor, and not_voter,
-// is_leader and no_standby.
+// The reason's code is not_voter, is_leader, no_standby, or any code of [PlanRemove]
+// other than below_floor.
 func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	v := newView(s, p)
 	m, r := v.findForChange(id)

@@ -70,9 +70,9 @@ func newView(s State, p Policy) view {
 	return v
 }
 
-// countMembers returns the number of members from which the target is derived. A
-// member and its replacement count as one. A member that an operator keeps as a
-// learner doesn't count.
+// countMembers returns the number of members from which the target number of voters is
+// derived. A node that is listed with both its old and its new disk counts once. A
+// member that an operator keeps as a learner doesn't count.
 func countMembers(ms []MemberState) int {
 	return len(where(ms, func(m MemberState) bool {
 		return m.Member.Role == cluster.Voter || !blockedByPair(ms, m, 0) && m.Member.Wanted != cluster.Learner
@@ -99,10 +99,10 @@ func (v *view) promotionBlocker(m MemberState) string {
 	return ""
 }
 
-// keepsQuorum reports whether the kept voters and the given number of new ones
-// have a quorum if all new ones fail. If at most one voter is kept, that is
-// impossible; then only one of several new voters may fail, and a single one may
-// not.
+// keepsQuorum reports whether a cluster of the kept voters plus newVoters promoted
+// learners would have a quorum even if all the promoted learners failed. There are two
+// exceptions. If one voter is kept, only one promoted learner is assumed to fail. If
+// no voter is kept, no failure is assumed.
 func keepsQuorum(kept []MemberState, newVoters int) bool {
 	have := countActive(kept)
 	switch {

@@ -211,8 +211,9 @@ func (v *view) reason(m MemberState, code string) event.Reason {
 	return v.about(m, code, "other ID", other.Member.ID, "a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m))
 }
 
-// about returns the reason that package diagnose has under key, about member m.
-// It adds what the leader knows about the member and the cluster.
+// about builds a Reason about member m from the message template that key names in
+// package diagnose. facts holds name-value pairs for the template. Pairs that describe
+// m and the cluster are added.
 func (v *view) about(m MemberState, key string, facts ...any) event.Reason {
 	absent, again := diagnose.Part("absent:silent"), diagnose.Part("again:start")
 	if m.Stalled {
@@ -224,7 +225,8 @@ func (v *view) about(m MemberState, key string, facts ...any) event.Reason {
 		"does not respond", absent, "start it again", again, "silent", v.span(m.SilentTicks), "active time", v.span(m.ActiveTicks))...)
 }
 
-// facts returns what the leader knows about the cluster.
+// facts returns name-value pairs that describe the cluster and its policy, for filling
+// in message templates.
 func (v *view) facts() []any {
 	start, down := v.votersToStart()
 	return []any{
@@ -235,7 +237,8 @@ func (v *view) facts() []any {
 	}
 }
 
-// refuse returns an empty change and the reason with the given key, about member m.
+// refuse returns an empty change and a Reason about member m. key names the message
+// template, and facts holds name-value pairs for it.
 func (v *view) refuse(m MemberState, key string, facts ...any) (Change, *event.Reason) {
 	r := v.about(m, key, facts...)
 	return Change{}, &r
@@ -265,8 +268,9 @@ func (v *view) substitute(m MemberState) diagnose.Part {
 	return "substitute:later"
 }
 
-// votersToStart returns the advice about voters that don't respond, and the voters that it
-// names. Voters that are down come first, then those with stalled disks, then wiped ones.
+// votersToStart returns advice for the operator about unresponsive voters, and the
+// names of the voters concerned. It covers only the first nonempty group of these
+// three: voters that are down, voters with a stalled disk, voters with a wiped disk.
 func (v *view) votersToStart() (diagnose.Part, []string) {
 	names := map[diagnose.Part][]string{}
 	for _, m := range v.voters {

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// spreadZones moves one vote from a crowded zone to an emptier one. It waits while
-// learners are about to become voters.
+// spreadZones demotes a voter in a zone with many voters, and promotes a learner in a
+// zone with fewer. It does nothing while other promotions are expected.
 func (v *view) spreadZones() (Change, Why) {
 	s, ok := v.bestZoneSwap()
 	if !ok || !v.promotionsDone() {
@@ -21,8 +21,9 @@ func (v *view) spreadZones() (Change, Why) {
 	}
 }
 
-// promotionsDone reports whether there are enough voters, or no active learner that
-// still has to become ready.
+// promotionsDone reports whether there is no promotion to wait for: either the cluster
+// has its target number of voters, or every active learner is already fit for
+// promotion.
 func (v *view) promotionsDone() bool {
 	return len(v.voters) >= v.target || !slices.ContainsFunc(v.learners, func(m MemberState) bool {
 		return m.Active && v.promotionBlocker(m) != ""
@@ -86,8 +87,8 @@ func countZoneVotes(voters []MemberState) zoneVotes {
 	return z
 }
 
-// zone returns the name of the member's zone. A member without one gets a zone of
-// its own, because it fails alone.
+// zone returns the name of m's zone. If m has no zone configured, it returns a name
+// unique to m, because m is assumed to fail independently.
 func zone(m MemberState) string {
 	if m.Member.Zone != "" {
 		return m.Member.Zone
@@ -95,7 +96,7 @@ func zone(m MemberState) string {
 	return "\x00" + m.Member.ID.String()
 }
 
-// swap gives the vote of one member to another.
+// swap is a voter to demote (out) and the learner to promote in its place (in).
 type swap struct{ out, in MemberState }
 
 // gain returns by how much the swap reduces the sum of the squares of the votes in each

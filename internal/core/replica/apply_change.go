@@ -137,22 +137,24 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	}
 }
 
-// eventAt emits an event about an applied entry, unless the entry was committed before
-// this member started. Then the event was emitted in an earlier run.
+// eventAt emits e, an event about the applied entry at index. It skips entries that
+// were committed before this process started, because their events were emitted before
+// the restart.
 func (r *Replica) eventAt(index uint64, e event.Event) {
 	if index > r.startCommit {
 		r.event(e)
 	}
 }
 
-// sharesName reports whether another member has the same name, which is the case while
-// one replaces the other.
+// sharesName reports whether another member has mem's name. That happens when a node
+// has rejoined with a new disk and its old member is not removed yet.
 func (r *Replica) sharesName(mem cluster.Member) bool {
 	return slices.ContainsFunc(r.membership.Members, func(o cluster.Member) bool { return o.Name == mem.Name && o.ID != mem.ID })
 }
 
-// finishRemovals removes members from Leaving that are no longer in the configuration.
-// A removed voter stays in it until the joint configuration is left.
+// finishRemovals drops a member from the membership's Leaving list once raft's
+// configuration no longer contains the member. For a voter, that happens when joint
+// consensus ends.
 func (r *Replica) finishRemovals() {
 	var kept []cluster.Member
 	for _, m := range r.membership.Leaving {

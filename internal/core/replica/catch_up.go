@@ -38,8 +38,7 @@ type catchUp struct {
 	taken        int       // number of samples taken since it last stopped responding
 }
 
-// sample holds the highest index that a member has stored, and the last index of the
-// log.
+// sample holds a member's match index and the leader's last log index at one tick.
 type sample struct {
 	tick, match, last uint64
 }
@@ -77,8 +76,8 @@ func (p *peers) catchUpOf(id cluster.NodeID) *catchUp {
 	return c
 }
 
-// whyNotPlanned returns the reasons of the last plan, with details about members that
-// catch up or often stop responding.
+// whyNotPlanned returns the reasons that the membership planner gave when it last ran.
+// It adds details about members that are catching up or often stop responding.
 func (r *Replica) whyNotPlanned() []event.Reason {
 	out := slices.Clone(r.peers.why)
 	var progress map[cluster.NodeID]tracker.Progress // read only if needed

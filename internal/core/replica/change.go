@@ -96,17 +96,18 @@ func (r *Replica) finishChange(index uint64) {
 		return
 	}
 	q.index = 0
-	// Without an outcome, raft has replaced the entry by an empty one, because another
-	// configuration change was pending. Then the change is proposed again.
+	// If no outcome is recorded, raft has replaced the entry with an empty entry, because
+	// another configuration change was pending. The change is then proposed again.
 	if o, ok := r.membership.Outcome(q.queue[0].c.Request); ok {
 		r.replyAll(q.queue[0], outcomeReply(o))
 		q.queue = q.queue[1:]
 	}
 }
 
-// complete turns a request into the steps to propose. It returns a reply if there is
-// nothing to propose, and a change with another request ID if that one has to be made
-// first.
+// complete expands the requested change c into the steps to propose. The reply is
+// non-nil if there is nothing to propose, because c is refused or already decided. If
+// c removes a voter, complete instead returns the demotion that must come first, under
+// a new request ID.
 func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	if o, ok := r.membership.Outcome(c.Request); ok {
 		reply := outcomeReply(o)
@@ -150,9 +151,10 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	return c, nil
 }
 
-// resolveID replaces an ID that is not a member's own. It may be a member's alias, or
-// belong to an announced member, whose removal withdraws the announcement. Only the
-// leader can tell, because the announced member may have joined meanwhile.
+// resolveID returns s with a member's alias replaced by the member's real ID. If s
+// removes a member that was announced but has not joined, the returned step withdraws
+// the announcement instead. Only the leader can decide this, because the member may
+// have joined meanwhile.
 func (r *Replica) resolveID(s wire.Step) wire.Step {
 	if s.Op == wire.OpAdd || s.Op == wire.OpAnnounce {
 		return s
@@ -165,11 +167,11 @@ func (r *Replica) resolveID(s wire.Step) wire.Step {
 	return s
 }
 
-// addSteps returns the steps that add a member. If the name belongs to a silent
-// member, the new one probably is the same node with an empty disk. A learner with
-// that name is removed in the same change. A voter is kept until the new member can
-// replace it; see package membership. If the other member may still respond, the name
-// remains taken, and check refuses the change.
+// addSteps returns the steps that add a member. If an unresponsive member has the same
+// name, the new member is probably that node with an empty disk. If the old member is
+// a learner, the steps remove it. If it is a voter, it stays until the new member can
+// be promoted; see package membership. If the old member may still respond, its name
+// remains taken, and the change is later refused.
 func (r *Replica) addSteps(add wire.Step) []wire.Step {
 	all := []wire.Step{add}
 	for _, m := range r.membership.Members {
@@ -193,8 +195,9 @@ func (r *Replica) addSteps(add wire.Step) []wire.Step {
 // before a node at another address may take its name.
 const nameTimeouts = 10
 
-// promotionSteps returns the steps for a learner whose promotion is requested by name.
-// They promote it, or, if there are enough voters, let the policy decide when.
+// promotionSteps returns the steps for an operator's request to promote a learner, or
+// the reason for refusing the request. If there are enough voters, the steps only mark
+// the learner as eligible for a later promotion.
 func (r *Replica) promotionSteps(id cluster.NodeID) ([]wire.Step, *event.Reason) {
 	if a, ok := r.membership.Announcement(id); ok {
 		return nil, membership.NotJoined(id, a)
@@ -214,11 +217,10 @@ func (r *Replica) refusal(why *event.Reason) *wire.ChangeReply {
 	return &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: why.Code, Reason: text}
 }
 
-// demoteFirst returns the first half of a removal of voters. They first become
-// learners, which still respond and vote until they hear of the change. They are
-// removed when the new configuration is known to work. The reason is that raft v3 uses a
-// configuration when it is applied, not when it is appended: members that don't know
-// yet that it is committed may need the votes of the members that it leaves out.
+// demoteFirst returns p with its removals turned into demotions. A voter is first
+// demoted, and is removed only when the new configuration is known to work. Until it
+// hears of the demotion, it still votes. Other members may need that vote, because
+// raft v3 keeps using the old configuration until the change is applied.
 func demoteFirst(p membership.Change) membership.Change {
 	return membership.Change{Promote: p.Promote, Demote: append(p.Demote, p.Remove...)}
 }

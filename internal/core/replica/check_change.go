@@ -113,9 +113,9 @@ func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why st
 	return "", ""
 }
 
-// nameTaken returns an explanation if the name in a step belongs to another member,
-// unless that member is removed by the same change, or one of the two replaces the
-// other.
+// nameTaken returns an explanation if step s would give a member the name of another
+// member, and "" otherwise. The duplicate is allowed if change c removes the other
+// member, or if both are the same node with an old and a new disk.
 func nameTaken(m *cluster.Membership, c wire.Change, s wire.Step) string {
 	if s.Op != wire.OpAdd && s.Op != wire.OpUpdate {
 		return ""

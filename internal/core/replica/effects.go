@@ -67,8 +67,8 @@ type Apply struct {
 // Through returns the index of the last entry.
 func (a Apply) Through() uint64 { return a.Entries[len(a.Entries)-1].GetIndex() }
 
-// Dropped says that Count of this member's commands, numbered from First, were not
-// applied and never will be.
+// Dropped identifies commands of this member that were not applied and never will be:
+// Count commands, with sequence numbers starting at First.
 type Dropped struct {
 	First      uint64
 	Count      uint64

@@ -33,8 +33,9 @@ const (
 // doesn't export it.
 var campaignTransfer = []byte("CampaignTransfer")
 
-// noteVoteMessage records a message about votes before raft gets it. A vote of this member
-// counts as refused until raft sends it.
+// noteVoteMessage records an incoming vote request or response for diagnostics, before
+// raft handles it. A request is recorded as refused until noteVoteSent sees raft grant
+// the vote.
 func (r *Replica) noteVoteMessage(m *raftpb.Message) {
 	from, self, typ := cluster.NodeID(m.GetFrom()), r.cfg.Self.ID, m.GetType()
 	switch typ {
@@ -90,7 +91,8 @@ func (r *Replica) addBallot(b cluster.Ballot) {
 	}
 }
 
-// Election returns what this member has seen of the votes.
+// Election returns the vote requests and responses that this member has seen, for
+// diagnostics.
 func (r *Replica) Election() cluster.Election {
 	out := cluster.Election{Term: r.basic.GetTerm(), Ballots: []cluster.Ballot{}}
 	if out.Term != r.election.decided {
@@ -121,9 +123,8 @@ type votes struct {
 // in election timeouts. A request may have been lost.
 const maxVoteTimeouts = 10
 
-// votesPending reports whether this member stores a vote, for itself or another candidate,
-// or has done so a moment ago. Raft's election timer stands still then. Otherwise an election
-// could never succeed if a write takes as long as the election timeout: the request for votes
-// waits until the candidate has stored its own vote, and the responses wait until the voters
-// have stored theirs, which probably takes as long.
+// votesPending reports whether this member is writing a vote to disk, or did so a
+// moment ago. Raft's election timer is paused meanwhile. Otherwise no election could
+// succeed when a write takes as long as the election timeout, because first the
+// candidate and then the voters must write their votes.
 func (r *Replica) votesPending() bool { return r.votes.writing > 0 || r.tick <= r.votes.until }

@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// inFlight holds the numbers of this member's own commands that were proposed here
-// or forwarded to the leader, and whose outcome is open.
+// inFlight holds the sequence numbers of this member's commands that were proposed or
+// forwarded to the leader, but are not yet known to be applied or dropped.
 //
 // Applied entries resolve them. A command can be in the log only in an entry of the
 // term in which it was proposed or forwarded (see HandleForward), and the commands of
@@ -18,10 +18,12 @@ type inFlight struct {
 	spans []span // ascending, none empty
 }
 
-// span is a range of numbers, without end itself, that were proposed in one term.
+// span is the range [first, end) of sequence numbers of commands that were proposed in
+// one term.
 type span struct{ term, first, end uint64 }
 
-// add adds the next number. Numbers and terms never decrease.
+// add records that the command with sequence number seq was proposed in term. Neither
+// value may decrease between calls.
 func (f *inFlight) add(term, seq uint64) {
 	if n := len(f.spans); n > 0 && f.spans[n-1].term == term && f.spans[n-1].end == seq {
 		f.spans[n-1].end++
@@ -30,7 +32,8 @@ func (f *inFlight) add(term, seq uint64) {
 	f.spans = append(f.spans, span{term, seq, seq + 1})
 }
 
-// takeBefore removes and returns the numbers of all terms before the given one.
+// takeBefore removes and returns the sequence numbers of the commands that were
+// proposed before the given term.
 func (f *inFlight) takeBefore(term uint64) []span {
 	n := 0
 	for n < len(f.spans) && f.spans[n].term < term {
@@ -41,8 +44,9 @@ func (f *inFlight) takeBefore(term uint64) []span {
 	return out
 }
 
-// takeApplied removes seq and all numbers below it, and returns those below. It is
-// called for each applied command and allocates nothing if there are none.
+// takeApplied removes all sequence numbers up to and including seq, and returns the
+// removed numbers other than seq. It is called for each applied command, and allocates
+// nothing if the result is empty.
 func (f *inFlight) takeApplied(seq uint64) (below []span) {
 	for len(f.spans) > 0 && f.spans[0].first <= seq {
 		s := &f.spans[0]
@@ -56,7 +60,7 @@ func (f *inFlight) takeApplied(seq uint64) (below []span) {
 	return below
 }
 
-// takeRange removes and returns the numbers from first up to, but without, end.
+// takeRange removes and returns the sequence numbers in the range [first, end).
 func (f *inFlight) takeRange(first, end uint64) []span {
 	var in, rest []span
 	add := func(list []span, s span) []span {

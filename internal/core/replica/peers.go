@@ -31,7 +31,7 @@ type peer struct {
 	stopping uint64 // when the peer announced that it will stop; 0 if it didn't
 
 	// acked is the last tick at which the peer acknowledged an entry, or had nothing to
-	// acknowledge. stored is the same, except that it doesn't advance while raft only
+	// acknowledge. The field stored is like acked, but doesn't advance while raft only
 	// probes the peer, as a new leader does until the first acknowledgement.
 	acked, stored uint64
 	match         uint64 // highest acknowledged index

@@ -65,8 +65,8 @@ func (r *Replica) Forecast(suppose string) (event.Forecast, error) {
 // earlier terms yet.
 var ErrNotLeader = errors.New("this member does not lead")
 
-// plannerState is like clusterState, but the queued changes don't count as pending. It is for
-// planning the first of them.
+// plannerState returns the result of clusterState with Pending cleared, so that a
+// queued change doesn't block its own planning.
 func (r *Replica) plannerState() membership.State {
 	state := r.clusterState()
 	state.Pending = false

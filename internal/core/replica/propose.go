@@ -52,8 +52,9 @@ func (r *Replica) CancelProposal(seq uint64) bool {
 	return true
 }
 
-// removeAt removes one element. The first is removed in constant time, because
-// without a leader callers give up in the order in which they came.
+// removeAt returns list without element i. Removing the first element takes constant
+// time. That case is common, because without a leader requests time out in the order
+// of their arrival.
 func removeAt[T any](list []T, i int) []T {
 	if i == 0 {
 		clear(list[:1])
@@ -143,7 +144,7 @@ func (r *Replica) propose(e *raftpb.Entry) error {
 	return err
 }
 
-// maxAppends is the number of log writes in flight at which new commands wait.
+// maxAppends limits the log writes in flight. At the limit, new commands wait.
 const maxAppends = 2
 
 // proposeGroup proposes the waiting commands as one entry, unless too many log writes
@@ -224,8 +225,8 @@ func appendGroups(data []byte, waiting []proposal) []byte {
 	return data
 }
 
-// runLen returns how many of the waiting commands, from the first on, belong to one
-// member and have consecutive numbers.
+// runLen returns the length of the longest prefix of the slice whose commands come
+// from one member and have consecutive sequence numbers.
 func runLen(waiting []proposal) int {
 	n := 1
 	for n < len(waiting) && waiting[n].id.Origin == waiting[0].id.Origin && waiting[n].id.Seq == waiting[n-1].id.Seq+1 {

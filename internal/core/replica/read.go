@@ -39,8 +39,8 @@ func (r *Replica) CancelRead(token uint64) {
 	}
 }
 
-// issueReads requests the commit index for the next batch, or again for the current
-// one.
+// issueReads sends a ReadIndex request for the next batch of reads, or resends the
+// request for the current batch if a retry is due.
 func (r *Replica) issueReads() {
 	q := &r.reads
 	again := len(q.batch) > 0
@@ -66,7 +66,8 @@ func (r *Replica) canReadIndex() bool {
 	return r.basic.Lead != raft.None && r.basic.Lead != uint64(r.cfg.Self.ID)
 }
 
-// retryReads repeats a request without a response, because messages may be lost.
+// retryReads schedules an unanswered ReadIndex request to be sent again, because
+// messages may be lost.
 func (r *Replica) retryReads() {
 	if q := &r.reads; len(q.batch) > 0 && r.tick-q.sent >= uint64(2*r.cfg.HeartbeatTicks) {
 		q.resend = true

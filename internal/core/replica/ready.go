@@ -34,7 +34,7 @@ func (r *Replica) Effects() Effects {
 	return out
 }
 
-// ready converts what raft wants to have done to Effects.
+// ready translates rd into Effects.
 func (r *Replica) ready(rd raft.Ready) {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		r.last = rd.Snapshot.GetMetadata().GetIndex()
@@ -88,11 +88,11 @@ func (r *Replica) sendVoteRequests(votes []Outgoing) {
 	last.Durable = append(last.Durable, votes...)
 }
 
-// confirmsConfChange reports whether rd shows that a configuration change is committed.
-// This member must store that before it sends anything. Raft v3 uses a configuration when
-// it is applied, and so when it is known to be committed. If a leader forgot that in a
-// crash, it would need the votes of members that the change has removed. Those may know
-// of the change, have a longer log than the leader, and never campaign again.
+// confirmsConfChange reports whether rd commits a configuration change. If so, this
+// member must store the commit index before it sends anything. Otherwise a leader
+// could crash, restart with the old configuration, and need the votes of removed
+// members. The removed members may refuse because their logs are longer, yet never
+// campaign because they know of their removal.
 func (r *Replica) confirmsConfChange(rd raft.Ready) bool {
 	if len(rd.Entries) > 0 {
 		first := rd.Entries[0].GetIndex()

@@ -31,8 +31,9 @@ func ReformEntry(only cluster.Member, generation, index, term uint64) *raftpb.En
 	return e
 }
 
-// reform applies a ReformEntry. It leaves the joint configuration that may be in use, and
-// changes to the new configuration through another one.
+// reform applies an entry from [ReformEntry], which makes one member the only voter
+// and removes all others. It first leaves the current joint configuration, if any, and
+// then makes the change by entering and leaving a new joint configuration.
 func (r *Replica) reform(index uint64, c wire.Change) {
 	only := c.Steps[0].Member
 	leave := &raftpb.ConfChangeV2{}

@@ -37,8 +37,8 @@ func (r *Replica) noteWrite(a Append, took uint64) {
 	}
 }
 
-// handOverToFaster transfers leadership to the voter that stores entries first, unless
-// the policy prefers this leader's zone.
+// handOverToFaster transfers leadership to the voter that stores entries fastest,
+// unless the policy prefers this leader's zone.
 func (r *Replica) handOverToFaster() {
 	if r.transferring() || r.membership.Policy.Paused != "" {
 		return

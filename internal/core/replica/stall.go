@@ -98,7 +98,8 @@ func (s *stallWatch) busy(tick uint64) uint64 {
 
 func (s *stallWatch) hangs(tick uint64) bool { return s.busy(tick) >= s.limit }
 
-// check runs at each tick and reports whether stalled has changed.
+// check updates s.stalled and reports whether the value has changed. It runs at each
+// tick.
 func (s *stallWatch) check(tick uint64) bool {
 	was := s.stalled
 	switch {
@@ -192,9 +193,9 @@ func (r *Replica) transferIfStalled() {
 	}
 }
 
-// othersCanLead reports whether the other voters that work are a quorum, and have
-// stored more than this member has. If they haven't, their disks have stalled as well:
-// all may be on one storage system.
+// othersCanLead reports whether the other active voters form a quorum and, if this
+// member has unwritten entries, have stored more of the log than this member. If they
+// have not, their disks have stalled too, perhaps on shared storage.
 func (r *Replica) othersCanLead() bool {
 	if stored := r.storage.log.LastIndex(); stored < r.last && !r.othersStored(stored+1) {
 		return false

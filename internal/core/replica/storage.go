@@ -52,7 +52,8 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	return entries, s.note(err)
 }
 
-// note records an error that raft doesn't expect and panics on.
+// note returns err unchanged. If raft would panic on err, note first saves it for
+// LogError.
 func (s *storage) note(err error) error {
 	if err != nil && !errors.Is(err, raft.ErrCompacted) && !errors.Is(err, raft.ErrUnavailable) {
 		s.err = err

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Transfer begins to transfer leadership to the voter to, or to the one with the
-// longest log if to is 0. It returns the reason if that is impossible. The caller sees
-// whether it succeeded when the leader changes.
+// Transfer starts a leadership transfer to the voter with the given ID or, if the ID
+// is 0, to the voter with the longest log. It returns nil, or the reason why the
+// transfer can't start. The caller learns of success by watching for a new leader.
 func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 	if r.termStart == 0 {
 		return diagnose.Refused(0, "not_leader")
@@ -50,8 +50,8 @@ func (r *Replica) transferring() bool {
 
 // nextLeader returns the best voter to transfer leadership to, or the zero Member. It
 // considers the voters that respond, whose disk has not stalled lately, and for which
-// ok returns true. It prefers one whose state machine has not stalled either, then one
-// to which the last transfer in this term did not go, and then the longest log.
+// ok returns true. In order of priority, the best voter has no stalled state machine,
+// was not the target of this term's last transfer, and has the longest log.
 func (r *Replica) nextLeader(ok func(membership.MemberState) bool) cluster.Member {
 	candidates := slices.DeleteFunc(r.clusterState().Members, func(m membership.MemberState) bool {
 		return m.Member.Role != cluster.Voter || m.Member.ID == r.cfg.Self.ID || !m.Active || m.Stalled || !ok(m)
@@ -78,30 +78,30 @@ func falseFirst(a, b bool) int {
 	return 1
 }
 
-// losesVote reports whether the change c takes the vote of this leader.
+// losesVote reports whether change c demotes or removes this leader.
 func (r *Replica) losesVote(c wire.Change) bool {
 	return slices.ContainsFunc(c.Steps, func(s wire.Step) bool {
 		return s.Member.ID == r.cfg.Self.ID && (s.Op == wire.OpDemote || s.Op == wire.OpRemove)
 	})
 }
 
-// mayLoseVote reports whether a change that takes the vote of this leader may be in
-// the log. This leader proposes none itself (see handOverFirst), but an earlier one may
-// have. Nothing else is proposed then, so that the next leader, which has that change
-// too, can be elected.
+// mayLoseVote reports whether the log may contain a change that demotes or removes
+// this leader. Only an earlier leader can have proposed such a change (see
+// handOverFirst). While mayLoseVote is true, this leader proposes no commands, so that
+// another member's log is recent enough to win the next election.
 func (r *Replica) mayLoseVote() bool {
 	inherited := r.changes.inherited && r.applied < r.termStart
 	return inherited || !slices.Contains(r.conf.GetVoters(), uint64(r.cfg.Self.ID))
 }
 
-// handOverFirst transfers leadership before a change that takes this leader's vote, so
-// that a member that stays a voter makes that change. Otherwise the old leader may be
-// the only one with the end of the log when it steps down. Its vote may then still be
-// needed, but it can't be elected any more.
+// handOverFirst transfers leadership before change c demotes or removes this leader,
+// so that a remaining voter makes the change. Otherwise the old leader might be the
+// only member with the newest entries: it could not be elected, and would refuse a
+// vote that may still be needed. head is the queued request for c.
 //
-// If no other voter would be left, the change promotes learners, and handOverFirst
-// returns a change that does only that. It returns a reply if the change is refused,
-// and neither while the transfer is in progress.
+// If no other voter can take over and c promotes learners, handOverFirst returns a
+// change with only the promotions. It returns a reply if c is refused. Both results
+// are zero while the transfer is in progress.
 func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire.ChangeReply) {
 	to := r.nextLeader(func(m membership.MemberState) bool {
 		return !slices.ContainsFunc(c.Steps, func(s wire.Step) bool { return s.Member.ID == m.Member.ID })
@@ -126,10 +126,10 @@ func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire
 	return wire.Change{}, nil
 }
 
-// StandDown returns the steps with which this leader gives its vote to a learner before
-// it stops, or none if no learner is ready. The next leader has to make that change. The
-// steps are planned here, because the next leader doesn't know at first which learners
-// are ready.
+// StandDown returns the steps that demote this leader, which is about to stop, and
+// promote a learner in its place. The result is empty if no learner is ready. The next
+// leader has to make that change. The steps are planned here, because the next leader
+// doesn't know at first which learners are ready.
 func (r *Replica) StandDown() []wire.Step {
 	if r.termStart == 0 || r.applied < r.termStart {
 		return nil

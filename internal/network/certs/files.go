@@ -14,8 +14,9 @@ import (
 // of revoked certificates are the largest.
 const maxFile = 64 << 20
 
-// ReadFile reads a file of certificates or keys. If the file has PEM blocks, they can have any
-// line endings and indentation, and the encodings of package textfile.
+// ReadFile reads a file of certificates or keys. If the file has PEM blocks, it may
+// use any line endings, any indentation, and any text encoding that package textfile
+// supports.
 func ReadFile(path string) ([]byte, error) {
 	b, err := textfile.ReadLimited(path, maxFile)
 	if err != nil {

@@ -10,10 +10,11 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// maxAnswering is how many questions of one peer are answered concurrently.
+// maxAnswering is how many [Transport.Ask] requests from one peer are handled
+// concurrently.
 const maxAnswering = 64
 
-// answerer answers the questions on one accepted connection.
+// answerer serves the [Transport.Ask] requests that arrive on one accepted connection.
 type answerer struct {
 	*conn
 	peer wire.Hello
@@ -24,8 +25,8 @@ type answerer struct {
 	cancels map[uint64]context.CancelFunc // by the number of the question
 }
 
-// serveQuestions answers questions until the connection ends. It returns when the
-// Handler has returned from all of them.
+// serveQuestions serves a peer's [Transport.Ask] requests until the connection ends.
+// It returns after all its calls of the Handler have returned.
 func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return err
@@ -91,7 +92,8 @@ func (a *answerer) answer(q wire.Question) {
 	})
 }
 
-// cancel ends the context of a question that the peer has given up.
+// cancel cancels the context of the request with the given number, because the peer no
+// longer waits for the response.
 func (a *answerer) cancel(number uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

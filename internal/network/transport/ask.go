@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// askIdle is how long a connection for questions stays open without any.
+// askIdle is how long an unused connection for [Transport.Ask] stays open.
 const askIdle = 30 * time.Second
 
 // ErrNoPeer is returned for a node that is not in the set of peers.
@@ -46,7 +46,8 @@ func (t *Transport) Ask(ctx context.Context, to cluster.NodeID, question []byte)
 // errConnEnded is returned if a connection ended before the question was sent.
 var errConnEnded = errors.New("connection ended")
 
-// questionConn returns the connection for questions to p. It dials if there is none.
+// questionConn returns the connection that carries [Transport.Ask] requests to p,
+// dialling p if necessary.
 func (p *peer) questionConn(ctx context.Context) (*questionConn, error) {
 	select {
 	case p.dialling <- struct{}{}:
@@ -72,7 +73,8 @@ func (p *peer) questionConn(ctx context.Context) (*questionConn, error) {
 	return q, nil
 }
 
-// questionConn is a connection on which this node asks a peer questions.
+// questionConn is a connection that carries this node's [Transport.Ask] requests to
+// one peer.
 type questionConn struct {
 	*conn
 	addr string

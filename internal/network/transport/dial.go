@@ -25,9 +25,9 @@ func (e *OwnRefusal) Error() string {
 // Unwrap returns the *[wire.Refusal].
 func (e *OwnRefusal) Unwrap() error { return e.Refusal }
 
-// connect dials addr and exchanges greetings, within DialTimeout. If to is not 0, it
-// is the node that is expected there. The peer's Hello is also returned with an
-// [OwnRefusal].
+// connect dials addr, exchanges Hellos within DialTimeout, and returns the connection
+// and the peer's Hello. The last argument is the ID of the node expected at addr, or 0
+// for any node. The Hello is also valid if the error is an [OwnRefusal].
 func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpose, to cluster.NodeID) (*conn, wire.Hello, error) {
 	short, cancel := context.WithTimeout(ctx, t.cfg.DialTimeout)
 	defer cancel()
@@ -98,8 +98,8 @@ func (t *Transport) greetAcceptor(c *conn, purpose wire.Purpose, to cluster.Node
 	return peer, nil
 }
 
-// explain returns an error with the address and the cause of a failed connection.
-// short is the context with the timeout.
+// explain returns an error with the address and the cause of a failed connection. The
+// first context is the caller's; the second adds DialTimeout to it.
 func (t *Transport) explain(ctx, short context.Context, addr string, err error) error {
 	refusal, refused := errors.AsType[*wire.Refusal](err)
 	_, own := errors.AsType[*OwnRefusal](err)
@@ -121,8 +121,9 @@ func (t *Transport) explain(ctx, short context.Context, addr string, err error) 
 	return fmt.Errorf("%s: %w", addr, err)
 }
 
-// begin makes Close wait for a call of a method. The returned context also ends
-// when the transport is closed. The caller must call end.
+// begin registers an operation that Close must wait for. It returns a child of ctx
+// that is cancelled when the transport closes, and a function that the caller must
+// call when the operation is over.
 func (t *Transport) begin(ctx context.Context) (_ context.Context, end func(), _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,9 +140,9 @@ func (t *Transport) begin(ctx context.Context) (_ context.Context, end func(), _
 	}, nil
 }
 
-// Call sends a request to the node at addr and returns its response and its Hello.
-// If to is not 0, Call fails unless that node answers. Connecting takes at most
-// DialTimeout, and ctx limits the whole call. It may be used before Start.
+// Call sends a request to the node at addr and returns its response and its Hello. If
+// the given node ID is not 0, the node at addr must have that ID. Connecting takes at
+// most DialTimeout, and ctx limits the whole call. It may be used before Start.
 //
 // The error is a *[wire.Refusal] if the peer refused this node, an *[OwnRefusal] if
 // this node refused the peer, and [ErrNotMuster] if something else is listening

@@ -51,7 +51,7 @@ func (f *framer) add(b *wire.Batch) error {
 	return f.addPart(rest, batchSize(&rest))
 }
 
-// addPart adds a batch to the current frame. size is at least its encoded size.
+// addPart adds b to the current frame. size is an upper bound on b's encoded size.
 func (f *framer) addPart(b wire.Batch, size int) error {
 	if size > wire.MaxFrame {
 		f.tooLarge = fmt.Errorf("message of %d bytes, more than the %d that a frame may hold", size, wire.MaxFrame)

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// memWindow is the buffer size of a connection in one direction, in bytes. As many
-// bytes can be written while the other host is unreachable.
+// memWindow is the buffer size of a connection in one direction, in bytes. While the
+// other host is unreachable, writes succeed until the buffer is full.
 const memWindow = 256 << 10
 
 // memLink is one connection. The lock of the network guards it.

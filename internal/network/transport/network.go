@@ -15,7 +15,8 @@ type Network interface {
 // TCP is the network of the operating system.
 type TCP struct{}
 
-// keepAlive detects peers that have vanished on connections without keep-alive frames.
+// keepAlive returns the TCP keep-alive settings. They detect a vanished peer on
+// connections that carry no keep-alive frames of their own.
 func keepAlive() net.KeepAliveConfig {
 	return net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
 }

@@ -44,7 +44,8 @@ func (q *queue) take() []queued {
 	return items
 }
 
-// reuse keeps the memory of items, which take has returned.
+// reuse keeps the backing array of items for later batches. items must be a result of
+// [queue.take].
 func (q *queue) reuse(items []queued) {
 	if cap(items) <= 4096 {
 		clear(items)

@@ -91,7 +91,7 @@ func ownRefusal(code wire.RefusalCode, reason string) error {
 	return &OwnRefusal{&wire.Refusal{Code: code, Reason: reason}}
 }
 
-// tlsConn is a connection that returns a refusal if there is a problem with certificates.
+// tlsConn is a TLS connection that reports certificate errors as a *[wire.Refusal].
 type tlsConn struct {
 	*tls.Conn
 	raw     net.Conn
@@ -113,7 +113,7 @@ func (c *tlsConn) Write(p []byte) (int, error) {
 // Close does not send a TLS close_notify.
 func (c *tlsConn) Close() error { return c.raw.Close() }
 
-// explain returns a refusal instead of an error about certificates.
+// explain converts a certificate error to a refusal that states the cause.
 func (c *tlsConn) explain(err error) error {
 	var notTLS tls.RecordHeaderError
 	var invalid *tls.CertificateVerificationError
@@ -135,8 +135,8 @@ func (c *tlsConn) explain(err error) error {
 	return err
 }
 
-// refuse waits until the other side has read the TLS alert, or the refusal, which is
-// sent in plain text.
+// refuse sends r in plain text, unless r is nil. It then drains the connection
+// briefly, so that the peer can read r or the TLS alert before the connection closes.
 func (c *tlsConn) refuse(r *wire.Refusal) {
 	c.refused.Do(func() {
 		_ = c.raw.SetDeadline(time.Now().Add(500 * time.Millisecond))
@@ -188,8 +188,9 @@ const (
 	alertUnknownCA      tls.AlertError = 48
 )
 
-// explainAlert returns why a peer probably refuses this node's certificate. It returns
-// err if the alert is about something else. Package tls returns alerts as text only.
+// explainAlert converts a peer's TLS alert to a refusal that says why the peer
+// probably rejects this node's certificate. If the alert is about something else, it
+// returns err. Alerts are compared as text, because package tls exposes nothing else.
 func (c *tlsConn) explainAlert(alert, err error) error {
 	is := func(a tls.AlertError) bool { return alert.Error() == a.Error() }
 	if c.own == nil || !is(alertBadCertificate) && !is(alertExpired) && !is(alertUnknown) && !is(alertUnknownCA) {

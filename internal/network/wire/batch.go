@@ -21,7 +21,8 @@ type Forward struct {
 	Cmds  [][]byte
 }
 
-// ForwardReject says that Count commands from First on were certainly not proposed.
+// ForwardReject tells a follower that the leader did not propose some forwarded
+// commands: Count commands, with sequence numbers starting at First.
 type ForwardReject struct {
 	First      RequestID
 	Count      uint64

@@ -18,7 +18,8 @@ type Request struct {
 	Reach   *Reach   `json:"reach,omitempty"`
 }
 
-// Response is the response to a [Request]. The field of the same name is set, or Nack.
+// Response is the response to a [Request]. Exactly one field is set: either Nack, or
+// the field with the same name as the request's field.
 type Response struct {
 	Probe   *ProbeReply  `json:"probe,omitempty"`
 	Promise *Promise     `json:"promise,omitempty"`
@@ -47,8 +48,8 @@ type ProbeReply struct {
 	Known   []string `json:"known,omitempty"`   // peer addresses, sorted
 	Genesis []byte   `json:"genesis,omitempty"` // the genesis record, if the node is a founder
 
-	// Sees are the nodes that answer this one and could found a cluster with it, sorted. It
-	// is empty if the founders are given by a list of seeds.
+	// Sees lists, in sorted order, the nodes that the sender can reach and could found a
+	// cluster with. It is empty if the founders are given by a list of seeds.
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
 }
 
@@ -85,7 +86,8 @@ type Promise struct {
 	Code     string `json:"code,omitempty"`    // the same as a code: seeds_differ, name_differs, not_blank, wrong_disk, ballot_low
 }
 
-// Accept asks a node to accept a genesis record (phase 2 of founding).
+// Accept asks a node to accept a proposed [Genesis], the record that names a new
+// cluster's founders (phase 2 of founding).
 type Accept struct {
 	Ballot  Ballot              `json:"ballot"`
 	To      cluster.Incarnation `json:"to"`
@@ -99,7 +101,8 @@ type AcceptReply struct {
 	Code    string `json:"code,omitempty"`
 }
 
-// Commit says that every founder has accepted the genesis record.
+// Commit tells a founder that every founder has accepted the proposed [Genesis], so
+// that the cluster now exists.
 type Commit struct {
 	Genesis []byte `json:"genesis"`
 }
@@ -135,8 +138,8 @@ type JoinReply struct {
 	Leader     cluster.NodeID      `json:"leader,omitempty"`
 	Membership *cluster.Membership `json:"membership,omitempty"` // JoinDone: all members, the leader too
 
-	// Met has the last run of each member that the leader has met. The new node can then
-	// recognise members with an old copy of their disk.
+	// Met identifies each member's latest process start, as far as the leader knows. It
+	// lets the new node detect a member that restarts from an old copy of its disk.
 	Met map[cluster.NodeID]Run `json:"met,omitempty"`
 }
 
@@ -152,7 +155,7 @@ const (
 	OpReform   ChangeOp = "reform"   // make this member the only voter; written only to the log of a stopped member
 	OpTransfer ChangeOp = "transfer" // transfer the leadership to this member
 
-	// These don't change the configuration of Raft.
+	// The following operations don't change Raft's configuration.
 	OpAnnounce  ChangeOp = "announce"  // announce a member that will join later
 	OpWithdraw  ChangeOp = "withdraw"  // remove the announcement with Member's ID
 	OpReaddress ChangeOp = "readdress" // set the addresses of a member or an announcement to Announced.PeerURLs
@@ -184,7 +187,8 @@ type Change struct {
 	Why       string `json:"why,omitempty"`       // who asked for it and why, for people
 	Forwarded bool   `json:"forwarded,omitempty"` // a member has forwarded it to the leader
 
-	// Policy has new settings by the keys of cluster.Policy. It is used instead of steps.
+	// Policy holds the policy settings to change, keyed by setting name (see
+	// cluster.PolicyKeys). A change sets either Policy or Steps.
 	Policy     map[string]string `json:"policy,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
 }

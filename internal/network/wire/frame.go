@@ -118,7 +118,8 @@ func ReadJSON(r io.Reader, kind Kind, v any) error {
 	return nil
 }
 
-// WriteOpening answers a Hello, with a refusal if that is not nil, and otherwise with h.
+// WriteOpening writes the response to a dialler's Hello: refusal if it is not nil, and
+// h otherwise.
 func WriteOpening(w io.Writer, h Hello, refusal *Refusal) error {
 	if refusal != nil {
 		return WriteJSON(w, KindOpening, opening{Refusal: refusal})

@@ -18,8 +18,9 @@ type Genesis struct {
 	Seeds    []string   `json:"seeds,omitempty"`
 	Nonce    []byte     `json:"nonce"` // 16 random bytes
 
-	// Instead lists the founders of earlier genesis records that this one replaces, oldest
-	// first. A founder that had accepted one of them may then accept this one.
+	// Instead holds the founders of each earlier founding proposal that this record
+	// supersedes, oldest first. A founder that has accepted a superseded proposal may
+	// accept this record.
 	Instead [][]Identity `json:"instead,omitempty"`
 }
 

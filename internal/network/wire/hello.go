@@ -64,13 +64,15 @@ type Hello struct {
 	Generation uint64         `json:"generation,omitempty"`  // how often the cluster was re-formed
 	ReformedBy cluster.NodeID `json:"reformed_by,omitempty"` // the member around which it was re-formed last
 	Now        int64          `json:"now,omitempty"`         // the sender's time in Unix milliseconds; for diagnosis only
-	// Pin is the former cluster of a node that has lost its data directory, but not its pin.
+	// Pin is the ID of the sender's former cluster, if the sender has lost its data
+	// directory. The ID comes from the pin file, which is kept outside that directory.
 	Pin   cluster.ClusterID `json:"pin,omitzero"`
 	Token []byte            `json:"token,omitempty"` // see Proof
 }
 
-// Run identifies the time from one start of a node to its end. Members compare runs to detect
-// a disk that was copied or restored from a backup.
+// Run returns the identifier of the sender's current run, the time from its start
+// until it stops. Members compare runs to detect a disk that was copied or restored
+// from a backup.
 func (h *Hello) Run() Run {
 	r := Run{Epoch: h.Epoch}
 	if len(h.Boots) > 0 {
@@ -79,8 +81,9 @@ func (h *Hello) Run() Run {
 	return r
 }
 
-// Follows reports whether the sender's current run is r or a later one on the same disk. If
-// not, the node runs on a copy or an old backup of the disk.
+// Follows reports whether the sender is the process that r identifies, or was started
+// later from the disk that this process left behind. If not, the sender uses a copy or
+// an old backup of the disk.
 func (h *Hello) Follows(r Run) bool {
 	if h.Epoch < r.Epoch {
 		return false
@@ -89,7 +92,7 @@ func (h *Hello) Follows(r Run) bool {
 	return back >= uint64(len(h.Boots)) || h.Boots[back] == r.Boot
 }
 
-// Run identifies one run of a node.
+// Run identifies one lifetime of a node's process, from its start until it stops.
 type Run struct {
 	Epoch uint64 `json:"epoch"` // how often the data directory was opened
 	Boot  string `json:"boot"`  // a random value; it differs if a disk was copied
@@ -122,7 +125,7 @@ const (
 
 	RefusedToken RefusalCode = "token" // the sender has another join token
 
-	// These are for TLS connections that failed before the Hello.
+	// The following codes are for TLS connections that failed before the Hello.
 	RefusedTLSExpired     RefusalCode = "tls_certificate_expired"
 	RefusedTLSNotYet      RefusalCode = "tls_not_yet_valid" // a certificate, or a clock is wrong
 	RefusedTLSAuthority   RefusalCode = "tls_unknown_authority"

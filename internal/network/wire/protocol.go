@@ -41,8 +41,8 @@ func (h *Hello) Protocols() string { return describeProtocols(h.Protocol, h.maxP
 // OwnProtocols describes the protocol versions that this build speaks.
 func OwnProtocols() string { return describeProtocols(MinProtocol, MaxProtocol) }
 
-// maxProtocol returns the highest version that the sender of h speaks. Members
-// of commit cfc75f0 send only Protocol.
+// maxProtocol returns the highest version that the sender of h speaks. Old builds
+// (commit cfc75f0) send Protocol but not MaxProtocol.
 func (h *Hello) maxProtocol() int { return max(h.Protocol, h.MaxProtocol) }
 
 func describeProtocols(lowest, highest int) string {

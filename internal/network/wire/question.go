@@ -8,8 +8,8 @@ import (
 // MaxQuestion is the size limit of a question and of an answer, in bytes.
 const MaxQuestion = 4 << 20
 
-// Question is a question from the program that embeds one member to that of another one.
-// Each question on a connection has a different number.
+// Question is an application-defined request from one member to another. Each question
+// on a connection has a different number.
 //
 //	+-----------------+----------+
 //	| number (8, LE)  | question |

@@ -16,9 +16,9 @@ const (
 	maxDiscovered = 64  // maximum number of addresses from discovery
 )
 
-// Discovered adds addresses that a discovery provider has found. A node that is in no cluster
-// uses them to find one, and a member uses them when it knows no leader. An address is kept
-// if a later call doesn't contain it, until maxDiscovered newer ones were found.
+// Discovered adds addresses that a discovery provider has found. The node uses them to
+// find a cluster or, as a member, when it knows no leader. Addresses accumulate over
+// calls, and the newest maxDiscovered addresses are kept.
 func (m *Member) Discovered(addrs []string) {
 	if m.failed {
 		return
@@ -39,10 +39,11 @@ func (m *Member) Discovered(addrs []string) {
 	}
 }
 
-// newAddress reports whether the peer's address should be recorded. That is the case if a
-// member has moved, or if this node doesn't know the peer as a member. The peer may have been
-// added without this node hearing of it, and may even be its leader, to which it must be able
-// to respond. For the same reason, a node in no cluster records the addresses of all members.
+// newAddress reports whether the peer's address should be recorded. That is the case
+// if a member has moved, or if this node doesn't know the peer as a member. This node
+// must be able to respond to an unknown peer, which may be a newly added member or
+// even the leader. For the same reason, a node in no cluster records the addresses of
+// all members.
 func (v *View) newAddress(peer wire.Hello) bool {
 	id, addr := peer.Self.NodeID, peer.Self.PeerAddr
 	if !v.InCluster() {

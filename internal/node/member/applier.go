@@ -62,9 +62,10 @@ type Applier struct {
 // maxApply is the maximum number of commands in one call of the state machine.
 const maxApply = 4096
 
-// RunBatch carries out the first jobs, as many as possible together. It returns their number,
-// and the results for [Member.Completed], which are valid until the next call. After an error
-// the member must end; see Unfinished.
+// RunBatch carries out as many jobs from the front of the slice as fit in one batch.
+// It returns the number of finished jobs, and the results to pass to
+// [Member.Completed]. The results are valid until the next call. After an error the
+// member must stop; see Unfinished.
 func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error) {
 	switch j := jobs[0]; {
 	case j.Begin != nil:
@@ -138,9 +139,9 @@ func (a *Applier) apply() error {
 	return nil
 }
 
-// checkpoint takes a snapshot. The state machine and the membership must be at the same
-// index. So after a start, it fails until all entries that the state machine contains have
-// been read again.
+// checkpoint takes a snapshot. The state machine and the membership must be at the
+// same index. So after a restart, checkpoint fails until the log has been replayed up
+// to the state machine's index.
 func (a *Applier) checkpoint() (Completion, error) {
 	c := Completion{index: a.through}
 	if a.through < a.opened {

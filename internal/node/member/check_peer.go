@@ -91,9 +91,10 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	return "", "", 0
 }
 
-// checkGeneration refuses members of the same cluster from before or after it was
-// re-formed. Their logs may hold other entries with the same indexes and terms, so none of
-// their messages may reach raft.
+// checkGeneration returns a refusal code and an explanation if the peer is in a
+// different generation of this cluster. A new generation begins when an operator
+// re-forms the cluster after losing a quorum. Two generations may have different
+// entries at the same index and term, so the peer's messages must not reach raft.
 func (v *View) checkGeneration(peer wire.Hello) (wire.RefusalCode, string) {
 	mine := v.Status.Generation
 	switch {
@@ -107,8 +108,9 @@ func (v *View) checkGeneration(peer wire.Hello) (wire.RefusalCode, string) {
 	return wire.RefusedNewGeneration, fmt.Sprintf("it belongs to the re-formed cluster (generation %d), but this node's data is from before (generation %d), so this node stops", peer.Generation, mine)
 }
 
-// IsNews reports whether [Member.PeerConnected] must be called for a peer that CheckPeer has
-// accepted (refusal is nil) or refused.
+// IsNews reports whether the peer's Hello carries new information, such as a new
+// address or a restart, and so must be passed to [Member.PeerConnected]. refusal is
+// the result of CheckPeer for that Hello.
 func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedNewGeneration {
 		return true

@@ -37,8 +37,9 @@ func (s *State) ended() error {
 	return nil
 }
 
-// Refused handles a refusal of another member. Some refusals end this node for good, also
-// if it doesn't know yet that it was added to the cluster.
+// Refused handles another member's refusal of a connection from this node. Some
+// refusals, such as for a removed member, stop this node permanently, even if it has
+// not finished joining.
 func (m *Member) Refused(r *wire.Refusal) {
 	mine := m.state.ClusterID
 	if r.Code == wire.RefusedClusterID && r.From.Incarnation != m.cfg.Self.Incarnation {
@@ -59,9 +60,9 @@ func (m *Member) Refused(r *wire.Refusal) {
 	}
 }
 
-// Left records that this node was removed at the given index, and ends it. It doesn't wait
-// for space on a full disk: if the node is started again, the other members refuse it
-// again.
+// Left records that this node was removed at the given index, and stops the node. Left
+// doesn't wait for space on a full disk: if the node is started again, the other
+// members refuse it again.
 func (m *Member) Left(index uint64) {
 	if m.state.Stage == wire.Removed {
 		return
@@ -80,19 +81,21 @@ func (m *Member) Left(index uint64) {
 	m.fail(fmt.Errorf("%w at index %d", ErrRemoved, index))
 }
 
-// endRolledBack ends a node whose disk was rolled back or copied. Each start increases the
-// epoch, so without this record the node could be accepted again after some starts. On a
-// full disk, it waits for space to write the record, because the evidence may be in the
-// memory of the leader only.
+// endRolledBack records on disk that this node's disk was rolled back or copied, and
+// stops the node permanently. Without the record, restarts could raise the node's
+// start counter (its epoch) until peers accept the node again. If the disk is full,
+// endRolledBack waits for space, because the only other evidence may be in the
+// leader's memory.
 func (m *Member) endRolledBack(reason string) {
 	next := m.state
 	next.RolledBack = reason + "; " + diagnose.WayOut(wire.RefusedRolledBack, m.cfg.Self.Name)
 	m.saveAndEnd(next)
 }
 
-// endOutdated ends a member of a cluster that was re-formed without it, as the given
-// generation. Without this record, it could form a majority of the old cluster together
-// with others like it.
+// endOutdated records on disk that the cluster was re-formed without this member, and
+// stops the member permanently. The first argument is the generation number of the
+// re-formed cluster. Without the record, the excluded members could form a majority of
+// the old cluster.
 func (m *Member) endOutdated(newer uint64, reason string) {
 	next := m.state
 	next.Newer = newer

@@ -55,7 +55,8 @@ func (m *Member) driveFormation() {
 	m.publish()
 }
 
-// callForFormation sends a request of the formation, and passes the result to it.
+// callForFormation sends the request in c, and passes the response or failure to the
+// node's Formation.
 func (m *Member) callForFormation(c formation.Call) {
 	m.call(c.Addr, 0, c.Request, CallTimeout, func(resp wire.Response, hello wire.Hello, err error) {
 		switch {

@@ -122,8 +122,8 @@ func (m *Member) askLeader(req wire.Request, done func(wire.Response, error)) {
 	m.call(m.view.Addr(leader), leader.ID, req, CallTimeout, func(resp wire.Response, _ wire.Hello, err error) { done(resp, err) })
 }
 
-// call sends a request to another node; see [Network.Call]. If the node refuses this one,
-// call handles the refusal first.
+// call sends a request to another node; see [Network.Call]. If the connection is
+// refused, the refusal is passed to [Member.Refused] before the callback runs.
 func (m *Member) call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done func(wire.Response, wire.Hello, error)) {
 	m.runtime.Call(addr, to, req, timeout, func(resp wire.Response, hello wire.Hello, err error) {
 		if r, ok := errors.AsType[*wire.Refusal](err); ok {

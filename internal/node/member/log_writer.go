@@ -17,8 +17,9 @@ type AppendJob struct {
 	Compact uint64          // if not 0, remove the entries up to this index
 }
 
-// startAppend gives an Append to the writer. If there is nothing to write and nothing before
-// it is being written, it finishes the Append itself and returns true.
+// startAppend queues an Append for the log writer. If the Append has nothing to write
+// and no earlier write is pending, startAppend completes it immediately and returns
+// true.
 //
 // A new commit index alone is not written. It is not needed after a crash, and is written
 // together with the next other data.
@@ -80,9 +81,10 @@ type Writer struct {
 	Send    func(cluster.NodeID, *wire.Batch)
 }
 
-// RunBatch carries out the first jobs, as many as possible with one write and one sync. Then
-// it sends the messages that had to wait for them, and returns the number of finished jobs,
-// which the caller passes to [Member.Appended]. After an error the member must end.
+// RunBatch carries out as many jobs from the front of the slice as one write and one
+// sync can cover. It then sends the messages that waited for that write, and returns
+// the number of finished jobs. The caller passes each finished job to
+// [Member.Appended]. After an error the member must stop.
 func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 	if through := jobs[0].Compact; through > 0 {
 		if err := w.Log.Compact(through); err != nil {

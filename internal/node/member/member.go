@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Config is the configuration of a member. Everything in it is open and valid.
+// Config is the configuration of a member. The caller must have validated the values
+// and opened the stores.
 type Config struct {
 	Self    wire.Identity
 	Epoch   uint64   // number of starts with this data directory
@@ -202,8 +203,8 @@ func (m *Member) Drive() {
 	}
 }
 
-// carryOut carries out the effects of the replica. It returns true if some of the work is
-// finished already, so that there may be more.
+// carryOut carries out the effects of the replica. It returns true if some work
+// completed synchronously, in which case the replica may have new effects.
 func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	m.runtime.Progress(m.rep.Indexes()) // before other members learn what is committed
 	for _, o := range eff.Send {

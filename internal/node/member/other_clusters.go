@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// otherMember is a member of another cluster that has the same name. The clusters refuse each
-// other because of their IDs. But the operator probably believes that there is only one, so
-// members of both report it.
+// otherMember is a member of another cluster that has the same name. The clusters
+// refuse each other because of their IDs. But the operator probably believes that
+// there is only one cluster, so both sides report the conflict.
 type otherMember struct {
 	self     wire.Identity
 	cluster  cluster.ClusterID
@@ -28,8 +28,9 @@ func (o otherMember) same(p otherMember) bool {
 	return o.cluster == p.cluster && o.self.PeerAddr == p.self.PeerAddr
 }
 
-// InOtherCluster reports whether [Member.OtherClusterSeen] must be called for a peer that
-// CheckPeer has refused.
+// InOtherCluster reports whether CheckPeer's refusal r means that the peer belongs to
+// a different cluster with the same name. If so, the caller must call
+// [Member.OtherClusterSeen].
 func (v *View) InOtherCluster(peer wire.Hello, r *wire.Refusal) bool {
 	return r != nil && r.Code == wire.RefusedClusterID && peer.Stage == wire.InCluster
 }
@@ -56,9 +57,9 @@ func (m *Member) OtherClusterSeen(self wire.Identity, id cluster.ClusterID) {
 	m.publish()
 }
 
-// probeOtherClusters runs at each tick, and regularly checks whether the members of other
-// clusters still respond. The expected response is the same refusal, which call passes to
-// OtherClusterSeen.
+// probeOtherClusters runs at each tick, and regularly checks whether the members of
+// other clusters still respond. A member that is still there refuses the probe because
+// of the cluster ID, and OtherClusterSeen records that member again.
 func (m *Member) probeOtherClusters() {
 	for _, o := range m.runs.others {
 		age := m.ticks - o.met

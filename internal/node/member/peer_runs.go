@@ -22,7 +22,8 @@ type peerRuns struct {
 	others []otherMember // members of other clusters with the same name, oldest first
 }
 
-// peerRun is the newest run of a member that this node has accepted.
+// peerRun describes a member's latest process start from which this node has accepted
+// a connection.
 type peerRun struct {
 	run        wire.Run
 	protocol   int    // version agreed on with that run; 0 if this node has not seen its Hello since it started
@@ -30,8 +31,8 @@ type peerRun struct {
 	copiedBoot string // a run that began while an earlier one was still running, so on a copy of the disk
 }
 
-// runsByID holds the last known run of each member. Views share it, so it is copied instead of
-// modified.
+// runsByID holds the last known process start of each member. Views share the map, so
+// it is copied instead of modified.
 type runsByID map[cluster.NodeID]peerRun
 
 func (a runsByID) with(id cluster.NodeID, r peerRun) runsByID {
@@ -56,9 +57,10 @@ func newRuns(runs map[cluster.NodeID]wire.Run) runsByID {
 	return out
 }
 
-// checkRun returns a refusal if the peer has restarted from an old state or a copy of its
-// disk, or from an address that is not checked yet. An old disk has forgotten votes and
-// acknowledged entries, and a copy may vote a second time.
+// checkRun returns a refusal code and an explanation if the peer has restarted from an
+// outdated or copied disk, or at a new address that this node has not verified yet. An
+// outdated disk lacks votes and entries that the peer has acknowledged, and a copy may
+// vote a second time.
 func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	id := peer.Self.NodeID
 	last, known := v.known[id]
@@ -81,8 +83,9 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	return wire.RefusedRolledBack, "an older image of its disk, or a copy, is running: " + what
 }
 
-// RolledBack returns a refusal if the connection of an accepted peer must be closed, because
-// a later run of its disk has connected since.
+// RolledBack returns a refusal if an already connected peer has turned out to use an
+// outdated or copied disk, and nil otherwise. After a refusal, the caller must close
+// the connection.
 func (v *View) RolledBack(peer wire.Hello) *wire.Refusal {
 	code, why := v.checkRun(peer)
 	if code != wire.RefusedRolledBack {
@@ -91,8 +94,8 @@ func (v *View) RolledBack(peer wire.Hello) *wire.Refusal {
 	return &wire.Refusal{Code: code, Reason: why, From: v.cfg.Self, Member: v.Status.ClusterID}
 }
 
-// newRun reports whether the peer is a member that was restarted, or that this node meets for
-// the first time since its own start.
+// newRun reports whether the peer is a member that has restarted, or is connecting for
+// the first time since this node started.
 func (v *View) newRun(peer wire.Hello) bool {
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || len(peer.Boots) == 0 {
 		return false
@@ -127,8 +130,8 @@ func (m *Member) saveRuns() {
 	})
 }
 
-// adoptRuns saves the last start of each member as the leader knows it, when this node has
-// joined. If that fails, it ends the member and returns false.
+// adoptRuns saves the leader's record of each member's latest process start. It is
+// called when this node joins. If saving fails, it stops the member and returns false.
 func (m *Member) adoptRuns(runs map[cluster.NodeID]wire.Run) bool {
 	runs = maps.Clone(runs)
 	delete(runs, m.cfg.Self.NodeID)
@@ -140,7 +143,8 @@ func (m *Member) adoptRuns(runs map[cluster.NodeID]wire.Run) bool {
 	return true
 }
 
-// forgetRemoved forgets the runs of removed members, which are refused anyway.
+// forgetRemoved drops the recorded process starts of removed members, because their
+// connections are refused anyway.
 func (m *Member) forgetRemoved(all cluster.Membership) {
 	known := maps.Clone(m.runs.known)
 	maps.DeleteFunc(known, func(id cluster.NodeID, _ peerRun) bool {
@@ -150,9 +154,9 @@ func (m *Member) forgetRemoved(all cluster.Membership) {
 	m.runs.known = known
 }
 
-// checkOldAddress sends a Probe to the last address of a member that has connected from
-// another one with a later run. If the earlier run still responds there, the later one runs
-// on a copy of the disk.
+// checkOldAddress probes the previous address of a member that has restarted at a new
+// address. If the old process still responds there, the new process is using a copy of
+// the disk.
 func (m *Member) checkOldAddress(peer wire.Hello) {
 	id := peer.Self.NodeID
 	mem, ok := m.view.Membership.Member(id)

@@ -8,11 +8,13 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// ErrPin means that the pin contradicts the data directory or the configuration.
+// ErrPin means that the pin file, which names the node's cluster, contradicts the data
+// directory or the configuration.
 var ErrPin = errors.New("pin refused")
 
-// PinStore stores one document outside the data directory. LoadPin returns false if there is
-// none. SavePin returns when the document is durable.
+// PinStore stores the [Pin], which names the node's cluster, outside the data
+// directory. LoadPin returns false if no Pin is stored. SavePin returns when the Pin
+// is durable.
 type PinStore interface {
 	LoadPin(v any) (bool, error)
 	SavePin(v any) error
@@ -32,7 +34,8 @@ func (m *Member) pinPath() string {
 	return m.disk.Pin.Path()
 }
 
-// loadPin reads the pin. If a member has none yet, loadPin writes one.
+// loadPin reads the pin file, which names the node's cluster. If the node is a member
+// and the file is missing, loadPin creates the file.
 func (m *Member) loadPin() error {
 	if m.disk.Pin == nil {
 		return nil
@@ -70,9 +73,9 @@ func (m *Member) savePin(id cluster.ClusterID) error {
 // savePinFirst saves the pin, which names the node's cluster, before the caller saves the state
 // that makes the node a member. If saving fails, it stops the node and returns false.
 //
-// After a crash between the two writes, the node has a pin but is in no cluster. It then
-// continues with the genesis that it had accepted. A node that founds a cluster alone has
-// accepted none, so savePinFirst first saves the genesis of that cluster as accepted.
+// After a crash between the two writes, the node has a pin but is in no cluster. It
+// then resumes from the founding proposal that it had accepted. A sole founder skips
+// the Accept round, so savePinFirst first saves its proposal as accepted.
 func (m *Member) savePinFirst(next State) bool {
 	if m.disk.Pin == nil {
 		return true

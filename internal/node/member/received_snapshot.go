@@ -28,11 +28,11 @@ func (m *Member) SnapshotReceived(peer wire.Hello, img *snapshot.Image, release 
 	}
 }
 
-// SnapshotRefused handles the raft message of a snapshot that was not received, because this
-// member has a newer one. The leader has to be told, or it would offer the same snapshot for
-// ever. If raft has the entries too, its response tells the leader. Otherwise the newer
-// snapshot came from a leader that lost its leadership, and raft has ignored its message. Then
-// the newer one is installed now.
+// SnapshotRefused handles the MsgSnap of a snapshot that this member declined because
+// it has a newer snapshot on disk. Raft must still respond, or the leader would repeat
+// the offer for ever. If the offered index is already committed here, the message goes
+// to raft unchanged. Otherwise raft has ignored the newer snapshot, which came from a
+// deposed leader, and SnapshotRefused installs that snapshot now.
 func (m *Member) SnapshotRefused(peer wire.Hello, message []byte) {
 	x := m.snapshotMessage(peer, message)
 	if x == nil || m.rep == nil {
@@ -77,8 +77,8 @@ func (m *Member) offerSnapshot(x *raftpb.Message, img *snapshot.Image, release f
 	m.rep.Step(x)
 }
 
-// installed makes the received snapshot the current one. Raft, the log and the state machine
-// have installed it.
+// installed makes the received snapshot the current snapshot. It is called after raft,
+// the log and the state machine have installed the snapshot.
 func (m *Member) installed() {
 	if err := m.saveBegun(); err != nil {
 		m.fail(err)

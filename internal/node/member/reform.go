@@ -13,9 +13,10 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// Reform says that the cluster continues with this member alone. It is saved in the State
-// while the node is stopped. From then on, a log entry with the same content must exist, and
-// whoever opens the data directory next writes it if it is missing.
+// Reform records an operator's decision to continue the cluster with this member
+// alone. It is saved in the State while the node is stopped, and then appended to the
+// log. If the log entry is missing after a crash, it is written when the data
+// directory is next opened.
 type Reform struct {
 	Only  cluster.Member `json:"only"`
 	Index uint64         `json:"index"` // of that entry
@@ -37,14 +38,14 @@ type Recovered struct {
 	Replayed replica.Replayed
 }
 
-// Reformed reports whether the cluster was re-formed around this member, and the member has
-// written nothing since.
+// Reformed reports whether the cluster was re-formed with this member as its only
+// voter, and the member has written nothing since.
 func (r *Recovered) Reformed() bool {
 	return r.State.Reform != nil && r.Last == r.State.Reform.Index && r.LastTerm == r.State.Reform.Term
 }
 
-// Recover reads the data directory of a stopped member. Like a start, it first finishes the
-// installation of a snapshot in the log, and a Reform.
+// Recover reads the data directory of a stopped member. As at startup, it first
+// completes any snapshot installation or [Reform] that a crash has interrupted.
 func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs StateStore) (Recovered, error) {
 	var r Recovered
 	if _, err := docs.LoadState(&r.State); err != nil {
@@ -76,7 +77,8 @@ func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs 
 	return r, nil
 }
 
-// Reform re-forms the cluster around the member self. The result is durable.
+// Reform makes the member with the given ID the only member of its cluster, to recover
+// from a lost quorum. The result is durable on return.
 func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStore) error {
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)

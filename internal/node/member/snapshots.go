@@ -144,8 +144,8 @@ func (m *Member) snapshotDone(err error) {
 	}
 }
 
-// useSnapshot makes a new snapshot the current one, and removes the entries before the
-// previous one from the log. The entries between the two are kept for followers that are
+// useSnapshot makes a new snapshot current, and compacts the log up to the previous
+// snapshot. The entries between the two snapshots are kept for followers that are
 // slightly behind.
 func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot) {
 	s := &m.snapshots

@@ -136,9 +136,9 @@ func (m *Member) writeGenesis() error {
 	return m.saveBegun()
 }
 
-// bootBits is the number of low bits of a request number that hold a counter. The counter
-// starts again in each run. The high bits hold the epoch of the run, so that no two runs
-// use the same number.
+// bootBits is the number of low bits of a request number that hold a counter, which is
+// reset when the node restarts. The high bits hold the number of times the node has
+// started, so that no request number is reused.
 const bootBits = 40
 
 func (m *Member) startReplica() error {

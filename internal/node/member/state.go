@@ -25,9 +25,9 @@ type Disk struct {
 	Opened    uint64 // result of Machine.Open
 }
 
-// StateStore stores two documents: the State of the node, and the runs of other members.
-// Both may be saved at the same time. Load returns false if the document was never saved.
-// A document is durable when Save returns.
+// StateStore stores two documents: the State of the node, and the last known process
+// start of each other member. Both may be saved at the same time. Load returns false
+// if the document was never saved. A document is durable when Save returns.
 type StateStore interface {
 	LoadState(v any) (bool, error)
 	SaveState(v any) error
@@ -48,14 +48,16 @@ type State struct {
 	// RolledBack explains why the cluster doesn't trust this disk any more, or is "". See
 	// ErrRolledBack.
 	RolledBack string `json:"rolled_back,omitempty"`
-	// Generation is the cluster's generation as far as it is known without the log.
+	// Generation is the cluster's generation, a number that rises whenever the cluster is
+	// re-formed after losing its quorum. The log may hold a higher value.
 	Generation uint64 `json:"generation,omitempty"`
-	// Reform describes how the cluster was re-formed around this member, or is nil.
+	// Reform describes how the cluster was re-formed with this member as its only voter,
+	// or is nil.
 	Reform *Reform `json:"reform,omitempty"`
 	// Outdated explains that the cluster was re-formed without this node, or is "". See
 	// ErrOldGeneration.
 	Outdated string `json:"outdated,omitempty"`
-	// Newer is the generation of the re-formed cluster that Outdated is about.
+	// Newer is the generation number of the re-formed cluster, if Outdated is set.
 	Newer uint64 `json:"newer,omitempty"`
 }
 
@@ -94,8 +96,10 @@ func (m *Member) saveBegun() error {
 	return nil
 }
 
-// generation returns the cluster's generation and the member around which it was re-formed,
-// as far as this node knows. The membership contains them only after the log is applied.
+// generation returns the cluster's generation, which rises whenever the cluster is
+// re-formed from one surviving member, and the ID of the latest such member. It
+// consults the saved state too, because the given membership lags until the log is
+// applied.
 func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID) {
 	if r := m.state.Reform; r != nil && r.Generation > all.Generation {
 		return r.Generation, r.Only.ID
@@ -103,7 +107,8 @@ func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID) {
 	return max(m.state.Generation, all.Generation), all.ReformedBy
 }
 
-// peersDoc is the document that SavePeers saves: the last known run of each member.
+// peersDoc is the document that SavePeers saves: the last known process start of each
+// member.
 type peersDoc struct {
 	Met map[cluster.NodeID]wire.Run `json:"met"`
 }
