@@ -44,9 +44,8 @@ func readAlarms(r pebble.Reader) ([]*pb.AlarmMember, error) {
 	return list.Alarms, nil
 }
 
-// runAlarm raises, clears or lists alarms. As in etcd, raising an alarm that is
-// already raised returns it, and clearing one that is not raised returns an empty
-// response.
+// runAlarm raises, clears or lists alarms. As in etcd, the response lists a raised alarm
+// even if it was active before, and is empty if an alarm to be cleared was not active.
 func (a *applier) runAlarm(r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	raised := a.cached.raisedAlarms()
 	resp := &pb.AlarmResponse{Header: a.header()}
@@ -87,12 +86,12 @@ func byKindAndMember(a, b *pb.AlarmMember) int {
 	return cmp.Or(cmp.Compare(a.GetAlarm(), b.GetAlarm()), cmp.Compare(a.GetMemberID(), b.GetMemberID()))
 }
 
-// checkAlarms returns an error if a raised alarm forbids the command, whichever
-// member raised it. CORRUPT forbids all writes, and NOSPACE those that need space;
-// deletes, compactions and lease revocations remain possible, since they free
-// space. All members decide alike, because alarms are raised and cleared through
-// the log. As in etcd (apply/capped.go, apply/corrupt.go), a transaction counts as
-// a put if either branch may put, and reads are served.
+// checkAlarms returns an error if an alarm of any member forbids the command. CORRUPT
+// forbids all writes. NOSPACE forbids writes that need space; deletes, compactions and
+// lease revocations remain possible, since they free space. All members decide alike,
+// because alarms are raised and cleared through the log. As in etcd (apply/capped.go,
+// apply/corrupt.go), a transaction counts as a put if either branch may put, and reads
+// are served.
 func (a *applier) checkAlarms(c *command) error {
 	raised := a.cached.raisedAlarms()
 	if len(raised) == 0 {

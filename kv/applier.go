@@ -103,7 +103,8 @@ func (a *applier) start() error {
 	return nil
 }
 
-// finish releases the commands; their byte slices belong to the caller again.
+// finish ends an Apply call. It closes the iterators and drops all references to the
+// commands' bytes, which the caller of Apply may then reuse.
 func (a *applier) finish() error {
 	a.pending.reset()
 	a.prefetched.reset()
@@ -136,15 +137,15 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 	return Reply{Response: resp, Err: err}, a.writeIfFull()
 }
 
-// refuses reports whether err refuses a command, rather than stopping the member.
+// refuses reports whether err only rejects one command. Any other error stops the member.
 func refuses(err error) bool {
 	_, grpc := status.FromError(err)
 	return grpc || errors.Is(err, ErrBadCommand) || errors.Is(err, ErrLeaseTerm) || errors.Is(err, errStaleStep)
 }
 
-// execute executes a command if the alarms and the permissions at this point of the
-// log allow it. Like etcd, it checks the alarms first. The response is undefined if
-// it is not wanted.
+// execute executes a command if the alarms and the permissions at this point of the log
+// allow it. Like etcd, it checks the alarms first. The response is undefined if no caller
+// on this member waits for it.
 func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	c, err := decodeCommand(e)
 	if err != nil {
@@ -187,7 +188,7 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: a.baseRevision} }
 
 // latest returns the newest version of key, and whether the key exists. If whole is
-// false, only its Meta is set.
+// false, the caller may use only the Meta field of the result.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	if whole || a.recent.overflowed { // a partial batch did not fit into recent
 		return a.get(key, math.MaxInt64)

@@ -30,8 +30,8 @@ import (
 // commands are validated before they write anything; see opOrder for a case where
 // this needs an additional check.
 
-// batchLimits determine when the changes of an Apply call are written as a partial
-// batch. Tests lower them.
+// batchLimits bound the memory of an Apply call. Above these limits, its changes are
+// written to Pebble in several partial batches. Tests lower the limits.
 type batchLimits struct {
 	firstBatch    int   // approximate memory use of the changes at which the first partial batch is written
 	laterBatches  int   // the same for the following batches
@@ -42,9 +42,9 @@ type batchLimits struct {
 	afterBatch func(bytes int) error // called after each partial batch; may be nil
 }
 
-// defaultBatchLimits returns the limits in production. Changes that reach the first one
-// are also too large for the queue of the watches. The later limit is lower, because
-// changes are held in memory several times while they are written.
+// defaultBatchLimits returns the limits used in production. Changes that exceed
+// firstBatch are also too large to be queued for watches. laterBatches is lower, because
+// a batch is held in memory several times while it is written.
 func defaultBatchLimits() batchLimits {
 	return batchLimits{firstBatch: 8 << 20, laterBatches: 1 << 20, detachedKeys: 64 << 10, previousBytes: 1 << 30, uncheckedKeys: 32}
 }
@@ -58,8 +58,8 @@ func (a *applier) batchRoom() int {
 	return a.limits.firstBatch - a.pending.extraBytes
 }
 
-// writeIfFull writes a partial batch if there are enough changes. Slices that alias
-// pending changes are invalid afterwards.
+// writeIfFull writes the pending changes to Pebble if they have reached the size limit of
+// a batch. Slices that alias pending changes are invalid afterwards.
 func (a *applier) writeIfFull() error {
 	if a.batchRoom() > 0 {
 		return nil
@@ -67,7 +67,8 @@ func (a *applier) writeIfFull() error {
 	return a.writePartialBatch()
 }
 
-// writePartialBatch writes the pending changes as a partial batch.
+// writePartialBatch writes the pending changes to Pebble before the Apply call is
+// complete. Readers don't see them until commit.
 func (a *applier) writePartialBatch() error {
 	if len(a.pending.changes) == 0 {
 		return nil
@@ -108,8 +109,9 @@ func (a *applier) commit(st *state) error {
 	return nil
 }
 
-// writeBatch writes the pending changes and the state to Pebble in one batch, and
-// returns its size. Unversioned records are included unless this is a partial batch.
+// writeBatch writes the pending changes and the state to Pebble in one batch, and returns
+// its size. Only the last batch of an Apply call includes the unversioned records, such
+// as leases and alarms.
 func (a *applier) writeBatch(st *state) (size int, err error) {
 	changes := a.pending.changes
 	if len(changes) > maxKeptChanges { // too large for a pooled batch: allocate all memory at once
@@ -144,11 +146,10 @@ func (a *applier) writeBatch(st *state) (size int, err error) {
 	return b.Len(), nil
 }
 
-// removeUnfinished removes the partial batches of an Apply call that was
-// interrupted by a crash, and makes the removal durable. It finds their versions in
-// the event log, of which each batch contains its own part. It takes about as long
-// as writing them did, and little memory. If it is interrupted, the next call
-// continues.
+// removeUnfinished durably removes the key versions written by an Apply call that a crash
+// has interrupted. It finds the versions through the event log. This needs little memory,
+// and about as much time as the writes took. An interrupted removal is continued by the
+// next call.
 func (s *Store) removeUnfinished(d *database) error {
 	st := *d.state.Load()
 	if !st.unfinished {

@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// MaxTxnOps is the default limit for the number of compares, and of operations in
-// each branch, of a transaction. Nested transactions count together with those that
-// contain them.
+// MaxTxnOps is the default limit for the number of compares, and of operations in each
+// branch, of a transaction. A nested transaction shares the limit with its enclosing
+// transactions.
 const MaxTxnOps = 128
 
 // Check validates a request for a range, put, delete, transaction or compaction,
@@ -78,9 +78,9 @@ func checkDelete(r *pb.DeleteRangeRequest) error {
 	return nil
 }
 
-// checkTxn validates the operations of a transaction. In nested transactions, the
-// limit is reduced by the length of the longest list of the transaction around
-// them.
+// checkTxn validates the operations of a transaction. Its lists Compare, Success and
+// Failure may each have maxOps elements. For a nested transaction, the limit is maxOps
+// minus the length of the longest of these lists.
 func checkTxn(r *pb.TxnRequest, maxOps int) error {
 	widest := max(len(r.GetCompare()), len(r.GetSuccess()), len(r.GetFailure()))
 	if widest > maxOps {

@@ -104,9 +104,9 @@ func EncodeLeaseRevoke(r *pb.LeaseRevokeRequest) ([]byte, error) {
 	return appendCommand(nil, r, opLeaseRevoke, 0)
 }
 
-// EncodeLeaseExpiry encodes a command by which the leader of term revokes an
-// expired lease. It is refused with [ErrLeaseTerm] unless this is the last leader
-// that took over the leases.
+// EncodeLeaseExpiry encodes a command that revokes an expired lease. term is the Raft
+// term of the proposing leader. The command is refused with [ErrLeaseTerm] unless the
+// last applied lease checkpoint has the same term; see [EncodeLeaseCheckpoint].
 func EncodeLeaseExpiry(term uint64, id int64) ([]byte, error) {
 	return appendCommand(nil, &pb.LeaseRevokeRequest{ID: id}, opLeaseRevoke, term)
 }
@@ -185,7 +185,8 @@ func EncodeAs(c Caller, command []byte) []byte {
 	return append(out, command...)
 }
 
-// splitCaller reverses EncodeAs. It returns a command without a caller unchanged.
+// splitCaller reverses EncodeAs. If the command names no caller, c is zero and inner is
+// the whole command. ok is false if the encoding is malformed.
 func splitCaller(command []byte) (c Caller, inner []byte, ok bool) {
 	if len(command) == 0 || command[0] != opAs {
 		return Caller{}, command, true

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// database is one Pebble database of the store. Restore replaces the current one;
-// readers keep using the one that they started with.
+// database is one Pebble database of the store. Restore replaces the store's database;
+// reads in progress keep using the database that they started with.
 type database struct {
 	name      string // name of its directory
 	db        *pebble.DB
@@ -46,8 +46,8 @@ func (s *Store) openDatabase(name string) (*database, error) {
 	return d, nil
 }
 
-// readState reads the state from a database, or from the part of it that opt
-// selects. If there is none, it returns the state of an empty store.
+// readState reads the state from a database, or from the part of it that opt selects. If
+// no state is stored, it returns the state of an empty store.
 func readState(db pebble.Reader, opt *pebble.IterOptions) (st *state, err error) {
 	it, err := db.NewIter(opt)
 	if err != nil {
@@ -80,8 +80,8 @@ func (d *database) durable() (*state, error) {
 	return st, nil
 }
 
-// acquire returns the current database. The caller must release it. History that is
-// compacted after the call is not purged before doneOpening or release is called.
+// acquire returns the current database. The caller must release it. Until the caller
+// calls doneOpening or release, later compactions delete nothing from disk.
 func (s *Store) acquire() (dbHandle, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -20,9 +20,8 @@ func (a *applier) runDelete(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, 
 	return a.deleteRange(r)
 }
 
-// deleteRange writes a tombstone for each existing key of the range. If there are
-// many, they are written in partial batches; each starts after the last key of the
-// one before.
+// deleteRange writes a tombstone for each existing key of the range. A large range is
+// written in several Pebble batches, in key order.
 func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	resp := &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
 	a.counters.deletes.Add(1)
@@ -64,10 +63,10 @@ type leasedKey struct {
 	lease int64
 }
 
-// keysToDelete returns the first keys of the span, as many as fit into a partial
-// batch. next is where to continue, or nil if these were all keys. The keys are
-// valid until the batch is written. They are collected before they are deleted,
-// because writes would invalidate the scan.
+// keysToDelete returns as many keys from the start of s as fit into the current batch,
+// and calls visit for each. next is the key at which to continue, or nil at the end of s.
+// The keys are valid until the batch is written. They are collected first because
+// deleting them during the scan would invalidate the scan.
 func (a *applier) keysToDelete(s mvcc.Span, visit func(mvcc.Change)) (keys []leasedKey, next []byte, err error) {
 	room := a.batchRoom()
 	err = a.scan(s, a.rev, func(c mvcc.Change) (bool, error) {
@@ -82,15 +81,16 @@ func (a *applier) keysToDelete(s mvcc.Span, visit func(mvcc.Change)) (keys []lea
 	return keys, next, err
 }
 
-// detachedLeases are the leases from which deleted keys of a span must be detached.
-// They are recorded instead of the keys once the current Apply call has detached
-// many keys.
+// detachedLeases collects the leases of the keys that a range delete removes. To bound
+// memory, an Apply call that has already detached many keys from their leases records
+// only the lease IDs, and detachRanges later detaches the keys in bulk.
 type detachedLeases struct {
 	span   mvcc.Span // the deleted range; single keys are always detached one by one
 	leases map[int64]struct{}
 }
 
-// detach detaches a deleted key from its lease, immediately, or later in detachRanges.
+// detach detaches a deleted key from its lease. During a large range delete it only adds
+// the lease to d, and leaves the work to detachRanges.
 func (a *applier) detach(d *detachedLeases, key []byte, lease int64) {
 	if lease == 0 {
 		return
@@ -105,8 +105,8 @@ func (a *applier) detach(d *detachedLeases, key []byte, lease int64) {
 	d.leases[lease] = struct{}{}
 }
 
-// detachRanges detaches all keys of the span from the recorded leases. All keys of
-// these leases in the span are deleted.
+// detachRanges detaches all keys in d.span from the leases in d.leases. The caller must
+// have deleted these keys.
 func (a *applier) detachRanges(d detachedLeases) {
 	if len(d.leases) == 0 {
 		return

@@ -119,8 +119,8 @@ func syncAndClose(f vfs.File) error {
 	return withoutErrno(errors.Join(f.Sync(), f.Close()))
 }
 
-// withoutErrno returns an error with the text of err only. It is for failed syncs,
-// which must not be retried, even if the disk was full.
+// withoutErrno returns an error that has the text of err but does not wrap it. This keeps
+// callers from treating a failed sync as a full disk and retrying.
 func withoutErrno(err error) error {
 	if err == nil {
 		return nil

@@ -38,8 +38,9 @@ func (fs engineFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	return u, nil
 }
 
-// retry calls change, and if name belongs to the database, repeats it while the
-// disk is full. Interrupt and Close end this, except for the manifest.
+// retry runs change, an operation on the named file. For files of the database, it
+// retries while the disk is full. Store.Interrupt and Store.Close end the retries, unless
+// the file is Pebble's manifest.
 func (fs engineFS) retry(name string, change func() error) error {
 	if !strings.HasPrefix(name, fs.dir) {
 		return change()
@@ -137,8 +138,8 @@ func (f engineFile) WriteAt(b []byte, off int64) (n int, err error) {
 // Sync implements vfs.File.
 func (f engineFile) Sync() error { return f.checkSync(f.File.Sync()) }
 
-// SyncData implements vfs.File. A sync that was interrupted has not failed: an error of
-// the disk is reported as another errno.
+// SyncData implements vfs.File. It retries after EINTR, which is safe because disk
+// failures have other error numbers.
 func (f engineFile) SyncData() error { return f.checkSync(repeat(f.File.SyncData)) }
 
 // SyncTo implements vfs.File.
@@ -159,8 +160,8 @@ func (f engineFile) Preallocate(offset, length int64) error {
 // returns EINTR is noticed.
 const maxRepeats = 1000
 
-// repeat repeats a system call that a signal has interrupted. Package vfs makes some
-// system calls without package os, which would do this.
+// repeat retries a system call while it fails with EINTR. Package os does this by itself,
+// but package vfs bypasses os for some calls.
 func repeat(call func() error) (err error) {
 	for range maxRepeats {
 		if err = call(); !errors.Is(err, syscall.EINTR) {

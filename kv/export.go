@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Export is a temporary file with a copy of a store, as a database of etcd. Followed by
-// its SHA-256, it is a snapshot that etcdutl and [Import] can restore.
+// Export is a temporary file that holds a copy of a store in etcd's bbolt format. With
+// its SHA-256 appended, the file is a snapshot that etcdutl and [Import] can restore.
 type Export struct {
 	Size int64 // in bytes
 
@@ -137,8 +137,9 @@ func exportState(r pebble.Reader, st *state) (etcdsnap.State, error) {
 	return out, nil
 }
 
-// eachKeptVersion visits the versions that a complete purge keeps. Unlike eachVersion, it
-// includes the deletes of the compacted revision, which watches still receive.
+// eachKeptVersion visits the key versions that remain once all compacted history has been
+// deleted. Unlike eachVersion, it includes the deletes of the compacted revision, which
+// watches still receive.
 func eachKeptVersion(ctx context.Context, db pebble.Reader, st *state, visit func(mvcc.Change) error) error {
 	var r mvcc.Reader
 	var changedAtCompaction []byte // the last key that has a version at the compacted revision

@@ -101,9 +101,9 @@ func (s *Store) readSnapshot(f func(*pebble.Snapshot, *state) error) (err error)
 	return f(sn, st)
 }
 
-// eachVersion visits the versions that can be read at revision rev or before. Of the
-// versions up to the compacted revision, these are only the newest of each key, and only
-// if it is not a tombstone.
+// eachVersion visits the versions that can be read at revision rev or before. At or below
+// the compacted revision, it visits only the newest version of each key, and skips
+// tombstones.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(mvcc.Change)) error {
 	var r mvcc.Reader // used to decode versions
 	lower, upper := mvcc.Span{}.Bounds()
@@ -125,7 +125,7 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, vi
 	})
 }
 
-// hashVersions adds the versions that can be read at revision rev or before.
+// hashVersions writes to h the key versions that can be read at revision rev or before.
 func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, compacted int64) error {
 	hashInts(h, rev, compacted)
 	err := eachVersion(ctx, r, rev, compacted, func(c mvcc.Change) {
@@ -139,9 +139,9 @@ func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, comp
 	return nil
 }
 
-// hashUnversioned adds the unversioned records. It leaves out the event log, which
-// follows from the versions, and the state, whose applied index also counts entries
-// that change nothing.
+// hashUnversioned writes to h the records that have no revisions, such as leases and
+// users. The event log is omitted because it can be derived from the keys. The state
+// record is omitted because even no-op entries change its applied index.
 func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader) error {
 	stateRecord := string(stateKey)
 	for _, space := range mvcc.UnversionedSpaces() {

@@ -195,8 +195,8 @@ func (l *leases) publish() {
 	l.changes = l.changes[:0]
 }
 
-// addChangedKey records that the current Apply call has changed an attachment of a
-// lease.
+// addChangedKey records that the current Apply call has attached a key to the lease id,
+// or detached a key. attachment is the Pebble key of the record that links the two.
 func (l *leases) addChangedKey(id int64, attachment string) {
 	if l.changedKeys == nil {
 		l.changedKeys = map[int64][]string{}
@@ -204,8 +204,8 @@ func (l *leases) addChangedKey(id int64, attachment string) {
 	l.changedKeys[id] = append(l.changedKeys[id], attachment)
 }
 
-// changedKeysOf returns the changed attachments of a lease, sorted and without
-// duplicates.
+// changedKeysOf returns the Pebble keys that addChangedKey has recorded for a lease,
+// sorted and without duplicates.
 func (l *leases) changedKeysOf(id int64) []string {
 	keys := l.changedKeys[id]
 	if len(keys) == 0 {

@@ -28,8 +28,9 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	return &pb.LeaseGrantResponse{Header: a.header(), ID: l.ID, TTL: l.TTL}, nil
 }
 
-// revoke deletes a lease and the keys attached to it, in order and in one revision.
-// term is that of the leader which expires the lease, or 0 for a request of a client.
+// revoke deletes a lease and the keys attached to it, in order and in one revision. term
+// is the proposing leader's Raft term if the lease has expired, or 0 if a client revokes
+// it.
 func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error) {
 	if term != 0 && term != a.cached.leases.term {
 		return nil, ErrLeaseTerm
@@ -62,9 +63,9 @@ func (a *applier) removeLease(id int64) {
 	a.leaseChanged(Lease{ID: id}, nil)
 }
 
-// attached visits the keys that are attached to a lease, sorted, as the current
-// command sees them, until visit fails. key is valid during the call, which may
-// detach it.
+// attached calls visit for each key attached to a lease, in order, until visit fails. It
+// sees the uncommitted changes of the current Apply call. visit may detach the key, but
+// must not keep the slice.
 func (a *applier) attached(id int64, visit func(key []byte) error) error {
 	lower, upper := mvcc.AttachmentBounds(id)
 	return a.scanUnversioned(a.cached.leases.changedKeysOf(id), lower, upper, func(key, _ []byte) error {
@@ -102,8 +103,8 @@ func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*p
 	return &pb.LeaseCheckpointResponse{Header: a.header()}, nil
 }
 
-// leaseChanged records a change to publish when the Apply call is committed. notify is nil
-// if the lease is gone.
+// leaseChanged records a change to publish when the Apply call is committed. notify is
+// the LeaseFollower method to call then, or nil if the lease was deleted.
 func (a *applier) leaseChanged(l Lease, notify func(LeaseFollower, Lease)) {
 	leases := &a.cached.leases
 	n := len(leases.changes)

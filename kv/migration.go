@@ -37,8 +37,8 @@ func (s *Store) Migration() *record.Record {
 }
 
 // MigratedKeys calls visit with batches of all existing keys, including those that a
-// migration has not made visible yet. Only their keys and positions are set. It is for
-// package server.
+// migration has not made visible yet. Each Change has only Key, ModRevision and Sub set.
+// The method is for package server.
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	return s.read(func(v *view) error {
 		var batch []etcdsnap.Change
@@ -67,7 +67,7 @@ func readMigration(db pebble.Reader) (*record.Record, error) {
 	return r, err
 }
 
-// loadMigration reads the migration of a database that is being opened.
+// loadMigration reads the migration record of a database that is being opened.
 func (a *applier) loadMigration(d *database) (err error) {
 	a.cached.migration, err = readMigration(d.db)
 	st := *d.state.Load()
@@ -88,10 +88,12 @@ func (a *applier) checkMigration(c *command) error {
 	return ErrMigrating
 }
 
-// errStaleStep refuses a step that was made for another state of the store.
+// errStaleStep rejects a migration command because the store or the migration has changed
+// since the command was built.
 var errStaleStep = errors.New("the store or the migration has changed meanwhile; try again")
 
-// fits reports whether a step can be applied to the current state.
+// fits reports whether a migration command is valid for the store's current revision and
+// migration record.
 func (a *applier) fits(step *record.Step) bool {
 	r := a.cached.migration
 	switch {
@@ -107,7 +109,7 @@ func (a *applier) fits(step *record.Step) bool {
 	return step.Revision == 0 || step.After == r.Last && step.Revision >= a.baseRevision
 }
 
-// migrate applies a step of a migration.
+// migrate applies one command of a migration from etcd.
 func (a *applier) migrate(step *record.Step) error {
 	if !a.fits(step) {
 		return errStaleStep

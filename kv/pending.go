@@ -51,7 +51,8 @@ func (p *pending) add(c mvcc.Change) {
 	p.changes = append(p.changes, c)
 }
 
-// index adds new changes to older, newest and byKey.
+// index brings the lookup structures p.older, p.newest and p.byKey up to date with
+// p.changes.
 func (p *pending) index() {
 	if p.newest == nil {
 		p.newest = make(map[string]int32)
@@ -68,8 +69,8 @@ func (p *pending) index() {
 	}
 }
 
-// versionAt returns the version of key as of revision rev, or nil if this Apply
-// call has no change of the key that is that old.
+// versionAt returns the newest pending change of key at or before revision rev, or nil if
+// there is no such change.
 func (p *pending) versionAt(key []byte, rev int64) *mvcc.Change {
 	if len(p.changes) == 0 {
 		return nil
@@ -101,8 +102,8 @@ func (p *pending) rollback(n int) {
 	p.changes = p.changes[:n]
 }
 
-// keysIn returns the keys in the span that were changed, in order. Each is given as
-// the index of one of its changes. The result is valid until the next add.
+// keysIn returns one index into p.changes for each changed key in s, sorted by key. The
+// result is valid until the next call of add.
 func (p *pending) keysIn(s mvcc.Span) []int32 {
 	p.index()
 	p.byKey.sort(func(a, b int32) int { return bytes.Compare(p.changes[a].Key, p.changes[b].Key) })

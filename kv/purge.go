@@ -106,9 +106,9 @@ func (p *purger) run() {
 	}
 }
 
-// pause leaves the disk and the processor to others. It lasts as long as the last
-// batch took if commands were applied meanwhile, otherwise a fraction of that. It
-// is extended while the storage engine is behind with flushes and compactions.
+// pause sleeps between two batches of deletes. worked is the duration of the last batch.
+// The pause is equally long if commands were applied meanwhile, and shorter if the store
+// is idle. It is extended while Pebble is behind with flushes and compactions.
 func (p *purger) pause(worked time.Duration) error {
 	wait := worked / idleWorkRatio
 	if at := p.database.state.Load().applied; at != p.lastApplied {
@@ -138,9 +138,9 @@ const (
 	busyReadAmp   = 24 // Pebble stops writes at 64 tables in L0
 )
 
-// engineBusy reports whether the storage engine is behind with flushes and
-// compactions. It looks at the size of the memtables, not at their number: after a
-// start they are small, and flushed only once they add up to a full one.
+// engineBusy reports whether the storage engine is behind with flushes and compactions.
+// It looks at the size of the memtables, not at their number: a newly opened Pebble
+// accumulates several small memtables before it flushes.
 func (p *purger) engineBusy() bool {
 	m := p.database.db.Metrics()
 	return m.MemTable.Size >= busyMemTables*uint64(p.s.opt.MemTableBytes) || m.ReadAmp() >= busyReadAmp
@@ -166,8 +166,8 @@ func (s *Store) Purged(ctx context.Context) error {
 	}
 }
 
-// wait waits until the purge up to revision compacted is complete. ended reports
-// that the purger stopped before that.
+// wait blocks until compacted history is deleted up to the given revision. ended is true
+// if the purger stopped first.
 func (p *purger) wait(ctx context.Context, compacted int64) (ended bool, err error) {
 	for {
 		p.mu.Lock()
@@ -186,7 +186,7 @@ func (p *purger) wait(ctx context.Context, compacted int64) (ended bool, err err
 	}
 }
 
-// reached reports whether the purge up to revision compacted is complete.
+// reached reports whether compacted history is deleted up to the given revision.
 func (p *purger) reached(compacted int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,7 +195,8 @@ func (p *purger) reached(compacted int64) bool {
 
 // epoch counts the readers of a database that started between two compactions. A reader
 // first looks up the current revision and then opens iterators as it needs them, so a
-// purge must wait for it, or versions could disappear in between.
+// purge must wait for these readers, or it could delete versions that they are about to
+// read.
 type epoch struct {
 	sync.WaitGroup
 	of *database

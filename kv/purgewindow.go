@@ -12,11 +12,10 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// purge deletes the history that the compaction at revision compacted has made
-// unreadable. It keeps the same versions as etcd: the newest version of each key at
-// or before that revision, if the key exists then; all later versions; and
-// everything written by the compacted revision itself, including tombstones, for
-// watches that start there.
+// purge deletes the history that a compaction at the given revision has made unreadable.
+// It keeps the same versions as etcd: the newest version of each key at or before that
+// revision, if the key exists then; all later versions; and everything written by the
+// compacted revision itself, including tombstones, for watches that start there.
 //
 // The event log lists the versions that may be deleted. It is processed in windows.
 // The log records of a window are deleted in the same batch as the last of its
@@ -60,7 +59,8 @@ type purgeKey struct {
 	obsolete []mvcc.Revision // versions to delete, oldest first
 }
 
-// read reads log records from the key on, until the window is full.
+// read adds event log records to the window, starting at the given Pebble key, until the
+// window is full.
 func (w *purgeWindow) read(from []byte) error {
 	var events []mvcc.Event
 	end := mvcc.AppendEventKey(nil, mvcc.Revision{Main: w.compacted + 1})
@@ -159,9 +159,9 @@ func (w *purgeWindow) removeRecords() error {
 	return w.openBatch().DeleteRange(w.first, end, nil)
 }
 
-// removeVersions deletes the versions of one key that can't be read any more,
-// oldest first. At most one of them is older than the window: the one that was
-// current at the previous compaction.
+// removeVersions deletes the versions of one key that can't be read any more, oldest
+// first. These are versions listed in the window, and at most one earlier version, which
+// the previous compaction kept.
 func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeKey) error {
 	prefix := mvcc.AppendPrefix(w.key[:0], user)
 	w.key = prefix
@@ -182,11 +182,10 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 	return nil
 }
 
-// removePrevious deletes the version before the one at first, for the key whose
-// prefix is in w.key. This search reads a block from disk unless the key is near
-// the previous one. It is skipped for keys that were created at first: only a
-// tombstone can precede them, and the window that contains the tombstone deletes
-// it.
+// removePrevious deletes the version of a key that precedes the given revision. w.key
+// must hold the key's prefix. The search may read a block from disk, so the caller skips
+// it if that revision created the key: only a tombstone can precede a creation, and
+// tombstones are deleted separately.
 func (w *purgeWindow) removePrevious(it *pebble.Iterator, first mvcc.Revision) error {
 	w.key = mvcc.AppendSuffix(w.key, first)
 	found := it.SeekPrefixGE(w.key)

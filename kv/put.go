@@ -19,9 +19,9 @@ func (a *applier) runPut(p put) (*pb.PutResponse, error) {
 	return a.put(p)
 }
 
-// put writes one version. It returns [ErrKeyNotFound], and writes nothing, if the
-// request refers to the previous version and there is none. The response is nil if it
-// is not wanted.
+// put writes a new version of a key. It returns [ErrKeyNotFound], and writes nothing, if
+// the request sets ignore_value or ignore_lease and the key does not exist. resp is nil
+// if no caller on this member waits for it.
 func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 	refers := p.ignoreValue || p.ignoreLease
 	prev, exists, err := a.latest(p.key, refers || p.prevKV && a.wanted)

@@ -15,8 +15,8 @@ import (
 )
 
 // checkRevision validates the revision of a range inside a transaction, before any
-// operation is executed. As in etcd, a negative revision is treated as an old one
-// here, while a range outside a transaction treats it as the current one.
+// operation is executed. As in etcd, a negative revision is treated as a past revision
+// here, although outside a transaction it means the current revision.
 func (v *view) checkRevision(r *pb.RangeRequest) error {
 	switch rev := r.GetRevision(); {
 	case rev == 0:
@@ -212,11 +212,11 @@ func (s kvSort) Swap(i, j int)      { s.kvs[i], s.kvs[j] = s.kvs[j], s.kvs[i] }
 // soon as its keys and values exceed it, before all of them are in memory.
 const maxReplyBytes = math.MaxInt32
 
-// replyBudget returns the counter of bytes that the reply of this request can still
-// hold; all ranges of a transaction share it. It returns nil, for no limit, if the
-// reply will be smaller than the keys and values that are read. It also returns nil
-// in a command: only the member that serves the client executes its ranges, and all
-// members must agree on whether the command succeeds.
+// replyBudget returns a counter of the bytes that still fit into the reply. All ranges of
+// a transaction share the counter. The result is nil, meaning no limit, if the reply
+// omits some of the data read, as with keys_only. It is also nil while a log entry is
+// applied: only the member that serves the client executes the ranges, so a limit would
+// fail the entry on that member alone.
 func (v *view) replyBudget(r *pb.RangeRequest) *int64 {
 	if v.uncommitted != nil || r.GetKeysOnly() || r.GetLimit() > 0 && fetchLimit(r) == 0 {
 		return nil

@@ -15,9 +15,9 @@ import (
 // FoundingOptions say how [PrepareFounding] changes a backup before a new cluster
 // starts from it. With the zero value, keys and revisions stay the same.
 type FoundingOptions struct {
-	// BumpRevision is added to the current revision. It should be at least the
-	// number of writes since the backup. Clients of the old cluster then never see
-	// a revision that they know with different content.
+	// BumpRevision is added to the current revision. It should be at least the number of
+	// writes since the backup. Clients of the old cluster then never see a revision number
+	// reused for different data.
 	BumpRevision int64
 	// MarkCompacted marks all history as compacted. Watches of clients of the old
 	// cluster then end with the error "compacted", and the clients read everything
@@ -55,8 +55,8 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 	return index, s.opt.FS.RemoveAll(s.path(snapshotDBDir, "LOCK"))
 }
 
-// openSnapshot opens the snapshot in dir as a store without other content. It does not
-// create one if there is none. The caller must release the store's cache.
+// openSnapshot opens the database of the snapshot in dir, and returns it with a temporary
+// Store. A missing snapshot is an error. The caller must release the Store's cache.
 func openSnapshot(fs vfs.FS, dir string) (*Store, *database, error) {
 	s := New(Options{FS: fs, CacheBytes: 8 << 20})
 	s.dir = dir

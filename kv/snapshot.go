@@ -58,11 +58,11 @@ func (s *Store) Durable() (uint64, error) {
 	return st.applied, nil
 }
 
-// Restore implements [statemachine.Machine]. It links the snapshot into a new
-// database next to the current one, makes that durable, opens it, and then makes it
-// the current one. Running reads continue on the old database, which is deleted
-// after the last of them. If Restore fails, the store keeps its old state. If the
-// disk is full, Restore retries until there is space, unless a sync failed.
+// Restore implements [statemachine.Machine]. It links the snapshot into a new database
+// and switches to that database once it is durable. Running reads continue on the old
+// database, which is deleted when they have finished. If Restore fails, the store keeps
+// its old state. If the disk is full, Restore retries until there is space, unless a sync
+// failed.
 //
 // An empty snapshot directory stands for the empty state, from which a cluster
 // starts. If through is greater than 1, an empty directory is refused as damaged.
@@ -108,8 +108,8 @@ func (s *Store) Restore(dir string, through uint64) error {
 	return nil
 }
 
-// createFromSnapshot creates the database name from the snapshot in dir, makes it
-// durable and opens it.
+// createFromSnapshot durably creates and opens a database with the given name from the
+// snapshot in dir. The snapshot's applied index must be >= through.
 func (s *Store) createFromSnapshot(name, dir string, through uint64) (*database, error) {
 	if err := s.opt.FS.MkdirAll(s.path(name), 0o755); err != nil {
 		return nil, err
@@ -140,8 +140,8 @@ func (s *Store) createFromSnapshot(name, dir string, through uint64) (*database,
 	return d, nil
 }
 
-// writeInitialState durably records that the empty database is the state at index
-// through.
+// writeInitialState durably sets the applied index of the empty database d to the given
+// index.
 func (s *Store) writeInitialState(d *database, through uint64) error {
 	st := emptyState()
 	st.applied = through
@@ -155,8 +155,9 @@ func (s *Store) writeInitialState(d *database, through uint64) error {
 	return s.flush(d)
 }
 
-// copySnapshot links the tables of a snapshot, which are immutable, and copies the
-// other files, to which Pebble may write. All files are durable on return.
+// copySnapshot durably copies the snapshot in dir to the database with the given name.
+// Tables are immutable, so they are hard-linked if possible. empty is true if dir
+// contains no files.
 func (s *Store) copySnapshot(dir, name string) (empty bool, err error) {
 	disk := s.opt.FS
 	files, err := disk.List(dir)

@@ -8,7 +8,8 @@ import (
 )
 
 // subtractFlushed subtracts flushed data from d.unflushed. A memtable is slightly larger
-// than the batches that were written to it, so the result is limited to 0.
+// than the batches that were written to it, so the result could be negative, and is
+// clamped to 0.
 func (d *database) subtractFlushed(i pebble.FlushInfo) {
 	for {
 		old := d.unflushed.Load()
@@ -29,8 +30,8 @@ func (s *Store) Used() int64 {
 	return used
 }
 
-// Written returns the number of bytes written since the store was created. It is
-// cheap, and shows how much [Store.Used] can have grown since it was last called.
+// Written returns the number of bytes written since the store was created. It is cheap,
+// so callers can use it to estimate the store's growth between calls of [Store.Used].
 func (s *Store) Written() int64 { return s.cached.written.Load() }
 
 // Reclaim frees the space of compacted history: it waits until that is purged, then
@@ -56,8 +57,9 @@ func (s *Store) Reclaim(ctx context.Context) error {
 	return nil
 }
 
-// ImageBytes implements [statemachine.Sized]. The size is settled when all
-// compacted history is purged and no tables are being merged.
+// ImageBytes implements [statemachine.Sized]. It estimates the size of a snapshot in
+// bytes. settled is true when all compacted history is purged and no tables are being
+// merged.
 func (s *Store) ImageBytes() (size int64, settled bool) {
 	h, err := s.acquire()
 	if err != nil {

@@ -46,7 +46,7 @@ type Counts struct {
 // opCounters are updated by readers and by the applier.
 type opCounters struct{ ranges, puts, deletes, txns atomic.Uint64 }
 
-// Counts returns the current numbers.
+// Counts returns how many operations of each kind the store has executed.
 func (s *Store) Counts() Counts {
 	c := &s.counters
 	return Counts{Ranges: c.ranges.Load(), Puts: c.puts.Load(), Deletes: c.deletes.Load(), Txns: c.txns.Load()}

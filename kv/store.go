@@ -87,14 +87,15 @@ func (s *Store) failure() error {
 	}
 }
 
-// WaitsForRoom implements [statemachine.Waiter].
+// WaitsForRoom implements [statemachine.Waiter]. It returns the disk-full error while a
+// write is waiting for disk space.
 func (s *Store) WaitsForRoom() error {
 	_, cause := s.room.Full()
 	return cause
 }
 
-// Interrupt implements [statemachine.Waiter]. Background writes of the engine's
-// manifest continue to wait.
+// Interrupt implements [statemachine.Waiter]. It makes writes stop waiting for disk
+// space, except for writes of Pebble's manifest.
 func (s *Store) Interrupt() { s.room.Close() }
 
 // Open implements [statemachine.Machine]. The directory may be empty. Open does not
@@ -129,9 +130,9 @@ func (s *Store) Open(dir string) (applied uint64, err error) {
 	return d.state.Load().applied, nil
 }
 
-// Apply implements [statemachine.Machine]. The result is a [Reply] for each entry
-// that is wanted, and nil for the others. If a command is refused, the reply
-// contains the error. Readers see the changes of all entries at once.
+// Apply implements [statemachine.Machine]. The result is a [Reply] for each entry that a
+// caller on this member waits for, and nil for the others. If a command is refused, the
+// reply contains the error. Readers see the changes of all entries at once.
 func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemachine.Result, error) {
 	if err := s.failure(); err != nil {
 		return nil, err

@@ -109,8 +109,8 @@ func (st *stream) open(sp mvcc.Span) error {
 	return err
 }
 
-// openCursor opens a cursor at the first key of sp, in place of the current one. If it
-// succeeds, the stream must release h.
+// openCursor sets st.cursor to a new cursor at the first key of sp. On success, the
+// stream takes ownership of h.
 func (st *stream) openCursor(h dbHandle, sp mvcc.Span) error {
 	r := &mvcc.Reader{DB: h.db}
 	c, err := r.Scan(sp, st.rev)
@@ -190,8 +190,8 @@ func (st *stream) run() error {
 	})
 }
 
-// keyOverhead is the approximate number of bytes that a key needs in addition to
-// its key and value.
+// keyOverhead is the approximate size in bytes of a KeyValue in a response, not counting
+// Key and Value.
 const keyOverhead = 32
 
 // newPart returns a collector for the next part.

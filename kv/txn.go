@@ -45,9 +45,9 @@ func (v *view) chooseBranch(t *pb.TxnRequest) (branch, error) {
 	return b, nil
 }
 
-// compare reports whether every key in the span of c satisfies it. If there is
-// no key, the compare is evaluated against revisions, version and lease 0; as in
-// etcd, comparing the value of a missing key is always false.
+// compare reports whether every key in the span of c satisfies c. An empty range is
+// treated like a key whose revisions, version and lease are all 0; as in etcd, comparing
+// the value of a missing key is always false.
 func (v *view) compare(c *pb.Compare) (holds bool, err error) {
 	found := false
 	err = v.scan(mvcc.SpanOf(c.GetKey(), c.GetRangeEnd()), v.rev, func(it mvcc.Change) (bool, error) {
@@ -106,8 +106,9 @@ func (b branch) operations() []*pb.RequestOp {
 	return all
 }
 
-// respond calls execute for each operation with the part of the response to set. As in
-// etcd, only the outermost response has a revision in its header; the caller sets it.
+// respond builds the transaction's response. It calls execute with each operation and the
+// ResponseOp to fill in. As in etcd, only the outermost response has a revision in its
+// header; the caller sets it.
 func (b branch) respond(execute func(*pb.RequestOp, *pb.ResponseOp) error) (*pb.TxnResponse, error) {
 	resp := &pb.TxnResponse{
 		Header:    &pb.ResponseHeader{},
@@ -192,10 +193,9 @@ func (a *applier) checkOperations(ops []*pb.RequestOp) error {
 
 func refersToPrevious(p *pb.PutRequest) bool { return p.GetIgnoreValue() || p.GetIgnoreLease() }
 
-// checkDeletedBefore returns an error if a put ignores the value or the lease of a key
-// that the same transaction has deleted before. etcd panics in this case; checkWrites
-// describes how such a transaction passes its validation. All keys of such puts exist
-// when the transaction starts.
+// checkDeletedBefore returns [ErrKeyNotFound] if a put with ignore_value or ignore_lease
+// follows a delete of its key in ops. etcd panics in this case; see checkWrites for why
+// validation allows it. The keys of such puts must exist when the transaction starts.
 func checkDeletedBefore(ops []*pb.RequestOp) error {
 	first := slices.IndexFunc(ops, func(op *pb.RequestOp) bool { return op.GetRequestDeleteRange() != nil })
 	for i := max(first, 0); first >= 0 && i < len(ops); i++ {
@@ -221,9 +221,9 @@ func lastWriteDeletes(ops []*pb.RequestOp, key []byte) bool {
 
 // checkPreviousSize returns an error if the previous values that the operations return
 // (prev_kv) would be too large for one reply. Every member checks this, including those
-// that don't reply, so that all come to the same result. A few single keys are not
-// counted: each value was small enough to be written by one request, and reading
-// the previous value would be much of the work of a put.
+// that don't reply, so that all come to the same result. Single-key operations are
+// counted only if there are more than limits.uncheckedKeys: the request size limit bounds
+// their values, and the extra read would slow down puts.
 func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 	var ranges, keys []mvcc.Span
 	for _, op := range ops {
@@ -257,7 +257,7 @@ func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 }
 
 // runOperation executes an operation that is not a transaction. Ranges change nothing, so
-// they are skipped if the response is not wanted.
+// they are skipped if no caller on this member waits for the response.
 func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error) {
 	switch o := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:

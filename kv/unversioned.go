@@ -26,8 +26,8 @@ type unversioned struct {
 	undo          []func()          // undo functions of the current command, oldest first
 }
 
-// cachedState holds the unversioned records that are kept in memory. Only the
-// applier modifies them. Other goroutines may read the alarms, the leases and written.
+// cachedState holds the unversioned records that are kept in memory. Only the applier
+// modifies them. Other goroutines may read the fields alarms, leases and written.
 type cachedState struct {
 	alarms    atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
 	leases    leases
@@ -106,11 +106,10 @@ func readUnversioned(db pebble.Reader, key []byte) (value []byte, ok bool, err e
 	return bytes.Clone(v), true, nil
 }
 
-// scanUnversioned visits the records of [lower, upper) as the current command sees
-// them, in order, until visit fails. changed must contain the keys in this range
-// that the current Apply call may have written, sorted and without duplicates. The
-// arguments of visit are valid during the call, which may delete this record but
-// not write others.
+// scanUnversioned visits the records of [lower, upper) as the current command sees them,
+// in order, until visit fails. changed must contain the keys in this range that the
+// current Apply call may have written, sorted and without duplicates. visit must not keep
+// its arguments. It may delete the visited record, but must not write other records.
 func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit func(key, value []byte) error) error {
 	visitChanged := func(k string) error {
 		if v := a.unversioned.values[k]; v != nil {
@@ -179,9 +178,9 @@ func (u *unversioned) encode(b *pebble.Batch) error {
 	return nil
 }
 
-// deleteUnversionedRanges deletes all records in the ranges, with memory use
-// proportional to the number of ranges. changed must yield the keys in them that
-// the current Apply call may have written.
+// deleteUnversionedRanges deletes all records in the ranges, with memory use proportional
+// to the number of ranges. The iterator must yield every key in these ranges that the
+// current Apply call may have written.
 func (a *applier) deleteUnversionedRanges(ranges []mvcc.Span, changed iter.Seq[string]) {
 	u := &a.unversioned
 	old := u.deletedRanges

@@ -32,8 +32,8 @@ type (
 // NewWatches returns an empty group. The caller must close it.
 func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }
 
-// WatchStats returns the current numbers. It visits every watch, so it is meant for
-// metrics and not for every request.
+// WatchStats returns the current numbers of watches and of their groups. It visits every
+// watch, so it is meant for metrics and not for every request.
 func (s *Store) WatchStats() WatchStats { return s.hub.Stats() }
 
 func (s *Store) acquireForWatch() (watch.Database, error) {
@@ -44,16 +44,17 @@ func (s *Store) acquireForWatch() (watch.Database, error) {
 	return h.epoch, nil
 }
 
-// DB implements watch.Database.
+// DB returns the Pebble database from which watches read history.
 func (e *epoch) DB() *pebble.DB { return e.of.db }
 
-// Revisions implements watch.Database.
+// Revisions returns the current and the compacted revision of the database.
 func (e *epoch) Revisions() (current, compacted int64) {
 	st := e.of.state.Load()
 	return st.current, st.compacted
 }
 
-// Release implements watch.Database.
+// Release ends a watch's read of the database, so that purging and closing no longer wait
+// for that read.
 func (e *epoch) Release() {
 	h := dbHandle{e.of, e}
 	h.release()

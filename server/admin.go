@@ -54,8 +54,8 @@ type PolicyEdit struct {
 	Why      string            `json:"why,omitempty"`
 }
 
-// admin returns the handler for a request to the cluster. f returns the response, or
-// an error.
+// admin returns an HTTP handler that calls f with the request timeout, and sends f's
+// result or error as JSON.
 func (s *Server) admin(f func(ctx context.Context, r *http.Request) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
@@ -110,8 +110,8 @@ func (s *Server) errorResponse(err error) (int, Error) {
 	return http.StatusInternalServerError, Error{Code: "failed", Message: err.Error(), Outcome: Unknown}
 }
 
-// find returns the member with a name or an ID. The ID may also be that of a member
-// that was only announced.
+// find returns the member with the given name or ID. By ID it also finds a member that
+// was added with MemberAdd and has not started yet.
 func (s *Server) find(nameOrID string) (cluster.MemberStatus, error) {
 	st := s.node.Status()
 	if st.ClusterID.IsZero() {

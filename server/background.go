@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/server/internal/hashcheck"
 )
 
-// startBackground starts what a member does besides serving requests. It ends with
-// the node.
+// startBackground starts the server's background goroutines. They run until the node
+// stops.
 func (s *Server) startBackground() {
 	s.leases.Start()
 	s.group.Go(s.awaitReady)

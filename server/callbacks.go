@@ -58,7 +58,7 @@ func (c *callbacks) roundTrip(to cluster.NodeID, took time.Duration) {
 	c.metrics.RoundTrip(st, to, took)
 }
 
-// answer responds to the server of another member. The first byte of a request is its
+// answer handles a request from another member. The first byte of req is the request's
 // type.
 func (c *callbacks) answer(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
 	if len(req) == 0 {

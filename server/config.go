@@ -18,7 +18,7 @@ import (
 // comment states.
 type Config struct {
 	// Node configures the member. The server sets ClientAdvertise, Answer, OnLogSync and
-	// OnRoundTrip itself. It calls OnEvent in addition to its own function.
+	// OnRoundTrip itself. An OnEvent set by the caller is still called.
 	Node muster.Config
 
 	// Listen is the address for clients, host:port. Several addresses are separated by
@@ -27,9 +27,9 @@ type Config struct {
 	// Unix socket, without or with TLS. Default: 127.0.0.1:2379.
 	Listen string
 	// Advertise is the address that other members and clients use to reach this server.
-	// Several addresses are separated by commas; members use the first. If the port
-	// speaks TLS, https:// is put before it. Default: the first address of Listen, with
-	// the actual port if Listen has port 0.
+	// Several addresses are separated by commas; members use the first. If the port speaks
+	// TLS, https:// is put before the address. Default: the first address of Listen, with the
+	// actual port if Listen has port 0.
 	Advertise string
 	// TLS configures TLS for clients. Default: plain text.
 	TLS TLS
@@ -134,7 +134,8 @@ type Limits struct {
 	QuotaBytes int64
 }
 
-// maxRequestBytes leaves room for what a command of the log holds besides the request.
+// maxRequestBytes is the highest allowed value of Limits.RequestBytes. It leaves room for
+// headers in a log entry.
 const maxRequestBytes = 30 << 20
 
 // AutoCompaction deletes old revisions. At most one field may be set. The zero value

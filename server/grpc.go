@@ -70,14 +70,15 @@ func (s *Server) newGRPC() *grpc.Server {
 	return g
 }
 
-// awaitReady closes begun when the member is ready for the first time.
+// awaitReady closes the channel s.begun when the member is ready for the first time.
 func (s *Server) awaitReady() {
 	if s.node.Ready(s.background) == nil {
 		close(s.begun)
 	}
 }
 
-// hasBegun returns nil as soon as the member has been ready once since it was started.
+// hasBegun waits until the member has become ready for the first time. It returns an
+// error if the server stops or ctx ends first.
 func (s *Server) hasBegun(ctx context.Context) error {
 	select {
 	case <-s.begun:
@@ -89,9 +90,9 @@ func (s *Server) hasBegun(ctx context.Context) error {
 	}
 }
 
-// grpcHealth implements grpc.health.v1 for the whole server, which is the service
-// with an empty name. The server is healthy from when it was ready for the first
-// time until it stops: etcd opens its port only then.
+// grpcHealth implements grpc.health.v1 for the whole server, which is the service with an
+// empty name. The server reports itself healthy from the moment it first becomes ready
+// until it stops. This matches the time during which etcd serves its port.
 type grpcHealth struct {
 	healthpb.UnimplementedHealthServer
 	ready, stopping <-chan struct{}

@@ -43,20 +43,20 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, Health{Health: "true"})
 }
 
-// check is one line of a verbose probe.
+// check is one named health check of /livez or /readyz.
 type check struct {
 	name string
 	run  func(ctx context.Context) error
 }
 
-// liveChecks fail only if a restart of the process could help. A member that waits
-// for others is alive.
+// liveChecks returns the checks of /livez. They fail only if a restart of the process
+// could help, so not while the member waits for other members.
 func (s *Server) liveChecks() []check {
 	return []check{{"process", func(context.Context) error { return s.node.Err() }}}
 }
 
-// readyChecks fail while clients should use another member. Unlike in etcd, they
-// succeed for learners, which serve all requests.
+// readyChecks returns the checks of /readyz. They fail while clients should use another
+// member. Unlike in etcd, they succeed for learners, which serve all requests.
 func (s *Server) readyChecks() []check {
 	return []check{
 		{"not_stopping", func(context.Context) error {
@@ -95,7 +95,8 @@ func (s *Server) checkDisk() error {
 	return nil
 }
 
-// checkRead reads one key. Its errors begin as in etcd.
+// checkRead reads one key as a health check. Its error messages use etcd's prefixes, such
+// as "RAFT NO LEADER".
 func (s *Server) checkRead(ctx context.Context, serializable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
@@ -121,8 +122,8 @@ func (s *Server) checkRead(ctx context.Context, serializable bool) error {
 	return nil
 }
 
-// firstReason returns the first thing that the member waits for, to be appended to
-// an error.
+// firstReason returns a suffix for error messages that says what the member is waiting
+// for, or "" if it is not waiting.
 func (s *Server) firstReason() string {
 	if why := s.node.Why(); len(why) > 0 {
 		return ": " + why[0].Text

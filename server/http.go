@@ -30,7 +30,7 @@ const EtcdVersion = "3.7.3"
 // etcdClusterVersion is what etcd calls the version that all members agree on.
 const etcdClusterVersion = "3.7.0"
 
-// SpeaksTLS begins the response to a plain HTTP request on a port that speaks TLS.
+// SpeaksTLS is the start of the error text that a plain HTTP request gets on a TLS port.
 const SpeaksTLS = listener.SpeaksTLS
 
 // Versions is the response to GET /version.
@@ -62,10 +62,9 @@ func (s *Server) newHTTP(h http.Handler) *http.Server {
 // requests.
 type tlsState struct{}
 
-// grpcHandler serves gRPC calls on connections that package http serves, and passes
-// other requests on. Calls don't need the checks for web pages: before a page may
-// send a call, the browser sends a request with the method OPTIONS, which is
-// refused.
+// grpcHandler serves gRPC calls on connections that package http serves, and passes other
+// requests on. gRPC calls need no cross-origin check: a browser would first send a CORS
+// preflight request, which is refused.
 type grpcHandler struct {
 	*Server
 	next http.Handler
@@ -117,7 +116,7 @@ func (r *countedResponse) Flush() {
 	_ = http.NewResponseController(r.ResponseWriter).Flush() // it fails when the client has disconnected
 }
 
-// monitoringRoutes returns the handler of what monitoring systems request.
+// monitoringRoutes returns the handler for /metrics and the health endpoints.
 func (s *Server) monitoringRoutes(metrics http.Handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /health", s.serveHealth)
@@ -157,9 +156,9 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	return s.rootOnly(mux)
 }
 
-// serveGateway serves the JSON API. As in etcd, it refuses certificates that name a
-// user while authentication is enabled: the gateway can't pass the name on, and the
-// client would get the permissions of nobody.
+// serveGateway serves the JSON API. As in etcd, it refuses client certificates with a
+// common name while authentication is enabled: the gateway can't forward the name, so the
+// request would not run as that user.
 func (s *Server) serveGateway(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.TLS.ClientAuth && s.store.Auth().Enabled() && r.TLS != nil {
 		for _, chain := range r.TLS.VerifiedChains {

@@ -14,15 +14,16 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// instrumentedNode counts proposals and reads. Its reasons include the alarms and a
-// migration, which are in the store and so unknown to the node.
+// instrumentedNode wraps a node to record metrics of proposals and reads. It also extends
+// Why with the alarms and the state of a migration, which only the store knows.
 type instrumentedNode struct {
 	member
 	store   *kv.Store
 	metrics *metrics.Metrics
 }
 
-// Why implements member.
+// Why returns what the node is waiting for, plus a reason for each raised alarm and for
+// an unfinished migration.
 func (n instrumentedNode) Why() []event.Reason {
 	out := n.member.Why()
 	if alarms := n.store.Alarms(); len(alarms) > 0 {
@@ -31,7 +32,7 @@ func (n instrumentedNode) Why() []event.Reason {
 	return append(out[:len(out):len(out)], whyMigration(n.store.Migration())...)
 }
 
-// Propose implements member.
+// Propose passes the command to the node, and counts failed proposals in the metrics.
 func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
 	r, err := n.member.Propose(ctx, command)
 	if err != nil && !errors.Is(err, muster.ErrTooLarge) { // a command that is too large is never proposed
@@ -40,7 +41,8 @@ func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemac
 	return r, err
 }
 
-// ReadIndex implements member.
+// ReadIndex gets a read index from the node, and records the duration and outcome in the
+// metrics.
 func (n instrumentedNode) ReadIndex(ctx context.Context) (uint64, error) {
 	start := time.Now()
 	i, err := n.member.ReadIndex(ctx)
@@ -54,7 +56,7 @@ type instrumentedStore struct {
 	metrics *metrics.Metrics
 }
 
-// Range implements etcdapi.Store.
+// Range reads from the store, and records the duration in the metrics.
 func (s instrumentedStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	start := time.Now()
 	resp, err := s.Store.Range(ctx, r)

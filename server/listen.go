@@ -72,7 +72,8 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 	return out, nil
 }
 
-// listen opens all endpoints, or none.
+// listen opens a listener for each endpoint. If any fails, it closes the others. purpose
+// and flag appear in the error message.
 func listen(endpoints []*endpoint, purpose, flag string) (err error) {
 	for i, e := range endpoints {
 		if e.Listener, err = e.open(); err != nil {
@@ -140,8 +141,9 @@ func (c Config) advertised(first *endpoint) string {
 	return strings.Join(out, ",")
 }
 
-// enableTLS makes those endpoints speak TLS that should. With TLS.Auto, it first
-// creates a certificate in the data directory, which the node must have created.
+// enableTLS wraps the listener of each endpoint that is configured for TLS. With
+// TLS.Auto, it first creates a certificate in the data directory, which the node must
+// have created.
 func (c *Config) enableTLS(clients, metrics []*endpoint, advertised string) (err error) {
 	if c.TLS.Auto {
 		c.TLS.CertFile, c.TLS.KeyFile, err = autoTLS(c.Node.DataDir, hosts(clients, advertised), time.Now())

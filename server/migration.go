@@ -51,7 +51,8 @@ func decodeBody(r *http.Request, v any) error {
 	return nil
 }
 
-// whyMigration returns the reason why a migration refuses requests, if it does.
+// whyMigration returns a reason that explains why a migration from etcd makes the cluster
+// refuse requests, or nil if no migration is unfinished.
 func whyMigration(r *record.Record) []event.Reason {
 	key := "migrating"
 	switch {
@@ -65,14 +66,15 @@ func whyMigration(r *record.Record) []event.Reason {
 	return []event.Reason{diagnose.Reason(key, "endpoints", strings.Join(r.Source.Endpoints, ","))}
 }
 
-// idleWhileMigrating is the member as the lessor and the compactor see it. It reports no
-// leader during a migration, because only etcd may then expire leases and compact.
+// idleWhileMigrating wraps the node for the lessor and the compactor. During a migration
+// from etcd it reports that there is no leader, which keeps both idle: only etcd may then
+// expire leases and compact.
 type idleWhileMigrating struct {
 	member
 	store *kv.Store
 }
 
-// Glance implements member.
+// Glance returns the node's status summary, with Leader set to 0 during a migration.
 func (n idleWhileMigrating) Glance() cluster.Glance {
 	g := n.member.Glance()
 	if n.store.Migration().ReadOnly() {
@@ -81,14 +83,15 @@ func (n idleWhileMigrating) Glance() cluster.Glance {
 	return g
 }
 
-// migratingLeases serves requests about leases also during a migration, when no leader
-// counts their time.
+// migratingLeases wraps the lessor to handle lease requests during a migration from etcd,
+// when muster's leader does not track the expiry of leases.
 type migratingLeases struct {
 	*lessor.Keeper
 	store *kv.Store
 }
 
-// Renew implements etcdapi.Leases.
+// Renew renews the leases and returns their TTLs. During a migration it returns
+// kv.ErrMigrating.
 func (l migratingLeases) Renew(ctx context.Context, ids []int64) ([]int64, error) {
 	if l.store.Migration().ReadOnly() {
 		return nil, kv.ErrMigrating
@@ -96,8 +99,9 @@ func (l migratingLeases) Renew(ctx context.Context, ids []int64) ([]int64, error
 	return l.Keeper.Renew(ctx, ids)
 }
 
-// Left implements etcdapi.Leases. During a migration it returns the time that the lease had
-// left when it was copied.
+// Left returns the remaining and the granted TTL of a lease in seconds, and whether the
+// lease exists. During a migration, the remaining TTL is the value that was copied from
+// etcd.
 func (l migratingLeases) Left(ctx context.Context, id int64) (left, granted int64, ok bool, err error) {
 	if l.store.Migration().ReadOnly() {
 		lease, ok := l.store.Lease(id)

@@ -19,7 +19,7 @@ import (
 type RestoreOptions struct {
 	Name, Cluster string // see muster.RestoreOptions
 
-	// BumpRevision and MarkCompacted are those of kv.FoundingOptions.
+	// BumpRevision and MarkCompacted have the same meaning as in kv.FoundingOptions.
 	BumpRevision  int64
 	MarkCompacted bool
 

@@ -225,8 +225,8 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	go s.stopWithNode()
 }
 
-// peerPortWarning returns a warning if any node that can reach the peer port can
-// join, although members speak TLS.
+// peerPortWarning returns a warning if members use TLS, but the configuration still lets
+// anybody who can reach the peer port join the cluster.
 func peerPortWarning(n muster.Config) string {
 	const join = ": whoever reaches the peer port can join the cluster"
 	switch {
@@ -238,9 +238,8 @@ func peerPortWarning(n muster.Config) string {
 	return ""
 }
 
-// stopWithNode stops the server when its node has stopped. Requests in flight, such
-// as the one that made the node leave, get a response first. All that need the node
-// have failed by then.
+// stopWithNode waits for the node to stop, and then stops the server. Requests in flight,
+// such as a request to leave the cluster, get up to a second to send their responses.
 func (s *Server) stopWithNode() {
 	<-s.node.Done()
 	s.endBackground()

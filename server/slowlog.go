@@ -22,7 +22,8 @@ type slowLog struct {
 	omitted int // slow calls since last
 }
 
-// add is a metrics.SlowCall.
+// add logs a slow call, unless another call was logged within slowLogInterval. It ignores
+// Lock and Campaign, which are meant to block.
 func (l *slowLog) add(ctx context.Context, method string, req any, took time.Duration, err error) {
 	if method == "/v3lockpb.Lock/Lock" || method == "/v3electionpb.Election/Campaign" {
 		return // their purpose is to wait

@@ -33,8 +33,8 @@ type TLS struct {
 	ClientAuth bool
 	// CRLFile lists revoked certificates of clients (X.509, PEM or DER).
 	CRLFile string
-	// AllowedHostnames are host names, of which a client's certificate must have one.
-	// Default: any.
+	// AllowedHostnames restricts clients to certificates that are valid for at least one of
+	// these host names. Default: no restriction.
 	AllowedHostnames []string
 
 	MinVersion, MaxVersion string   // TLS1.2 or TLS1.3; default: from TLS1.2 to the newest version
@@ -110,7 +110,7 @@ func cipherSuites(names []string) (ids []uint16, err error) {
 	return ids, nil
 }
 
-// tlsFiles holds the content of the files.
+// tlsFiles holds the content of the files that a [TLS] names.
 type tlsFiles struct {
 	cert tls.Certificate
 	pool *x509.CertPool // nil: no CAFile
@@ -176,10 +176,11 @@ func (f TLS) forServer() (*tls.Config, error) {
 	return c, nil
 }
 
-// forClient returns the configuration for requests to the client port of another
-// member. The responses are shown to people, and no decision depends on them. The
-// other member must have a certificate that an authority of CAFile has signed, for
-// any name, since members move. Without CAFile, connections are only encrypted.
+// forClient returns the configuration for requests to the client port of another member.
+// The responses are shown to people, and no decision depends on them. The other member
+// must have a certificate that an authority of CAFile has signed. Its host name is not
+// checked, because members' addresses change. Without CAFile, connections are only
+// encrypted.
 func (f TLS) forClient() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true} //nolint:gosec // VerifyConnection
 	if !f.on() {

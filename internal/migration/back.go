@@ -19,13 +19,16 @@ import (
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
-// errCannotRepeat is wrapped by errors about changes that etcd's API can't repeat.
+// errCannotRepeat is wrapped by the errors of Back when a change made in muster can't be
+// reproduced through etcd's API.
 var errCannotRepeat = errors.New("a change made in muster can't be copied to etcd")
 
-// Back brings an etcd that was restored from a snapshot of muster up to date. It repeats
-// each revision as one transaction, so that etcd assigns the same number. Nothing else may
-// write to etcd. Back returns the last revision when muster's writes have ended and both
-// sides hold the same data. It retries after errors until ctx ends.
+// Back copies the writes of a muster cluster (from) to an etcd cluster (to), which must
+// have been restored from a snapshot of muster. Each revision is replayed as one
+// transaction, so that etcd assigns the same revision number. Nothing else may write to
+// etcd. Back returns the final revision once writes to muster have ended and the two
+// clusters hold the same data. It retries after temporary errors until ctx ends, and
+// passes progress messages to report.
 //
 // Back keeps no state besides etcd's revision, so it can be called again after an error.
 func Back(ctx context.Context, from, to record.Cluster, options record.Switch, report func(activity string)) (revision int64, err error) {
@@ -58,7 +61,7 @@ var (
 	errAlarm       = errors.New("etcd refuses writes because it has an alarm; check `etcdctl alarm list`, then run `etcdctl alarm disarm`")
 )
 
-// resume lets a cluster take writes again.
+// resume clears the alarm by which a migration has stopped writes to the cluster c.
 func resume(ctx context.Context, c record.Cluster) error {
 	r, err := connect(ctx, c, 0)
 	if err != nil {
@@ -123,8 +126,8 @@ func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int
 	return last, nil
 }
 
-// checkCopy checks that etcd holds an earlier revision of muster, before anything is
-// written to it.
+// checkCopy returns an error unless etcd's data equals muster's data as of etcd's current
+// revision. It runs before any write is replayed in etcd.
 func (b *back) checkCopy(ctx context.Context) error {
 	alarms, err := b.muster.alarms(ctx)
 	if err != nil {
@@ -150,7 +153,9 @@ func (b *back) checkCopy(ctx context.Context) error {
 	return err
 }
 
-// synchronize implements switchover.synchronize.
+// synchronize checks that etcd and muster have the same keys, users and roles. If last is
+// true, writes to muster have ended: synchronize then also copies the leases to etcd, and
+// checks that no other client has written there.
 func (b *back) synchronize(ctx context.Context, last bool) error {
 	var auth [2]*pb.AuthStatusResponse
 	for i, r := range []*remote{b.muster, b.etcd} {
@@ -181,7 +186,8 @@ func (b *back) synchronize(ctx context.Context, last bool) error {
 
 var errOtherWriter = fmt.Errorf("%w: another client has written to etcd, or a lease has expired there", errDiffers)
 
-// keepLeases renews all leases of etcd. A lease that expired there would use up a revision.
+// keepLeases keeps all leases in etcd alive until an error occurs. An expiring lease
+// would delete its keys, and etcd's revisions would no longer match muster's.
 func (b *back) keepLeases(ctx context.Context) error {
 	for {
 		ids, err := b.etcd.leases(ctx)
@@ -208,7 +214,8 @@ func (b *back) keepLeases(ctx context.Context) error {
 	}
 }
 
-// syncLeases grants and revokes the leases that have no keys, which a watch does not show.
+// syncLeases grants and revokes leases in etcd until etcd has the same leases as muster.
+// Replaying watch events is not enough, because a lease without keys causes no events.
 func (b *back) syncLeases(ctx context.Context) error {
 	theirs, err := b.etcd.leases(ctx)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// errDiffers is wrapped by errors that name a difference between the two sides. They name
-// revisions and not keys, because everybody may read the status of a migration.
+// errDiffers is wrapped by errors that describe a difference between etcd and muster.
+// These errors must not contain keys, because they appear in the migration's status,
+// which anybody may read.
 var errDiffers = errors.New("etcd and muster differ")
 
 // rangeStreamer reads keys from muster; see kv.Store.RangeStream.
@@ -23,16 +24,18 @@ type rangeStreamer interface {
 	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
 }
 
-// comparison compares keys with their values, revisions, versions and leases. It does not
-// use etcd's HashKV, which reads all data each time, also while writes are stopped.
+// comparison checks incrementally that etcd and muster have the same keys, with the same
+// values, revisions, versions and leases. etcd's HashKV would read all data on every
+// call, and so prolong the time for which writes are stopped.
 type comparison struct {
 	muster   rangeStreamer
 	etcd     *remote
-	revision func() int64 // returns the newest revision that both sides have
+	revision func() int64 // returns the newest revision that etcd and muster have
 	equalAt  int64        // revision at which both had the same keys; 0: not known
 }
 
-// advance compares both sides at their newest common revision, and sets equalAt to it.
+// advance compares etcd and muster at the newest revision that both have. If their keys
+// match, it stores that revision in c.equalAt.
 func (c *comparison) advance(ctx context.Context) error {
 	since := c.equalAt
 	if since == 0 {
@@ -50,8 +53,8 @@ func (c *comparison) advance(ctx context.Context) error {
 	return nil
 }
 
-// compareAll compares each key of muster once. If the revision is compacted meanwhile, it
-// continues at a newer one.
+// compareAll compares every key in muster with its counterpart in etcd. If the revision
+// being read is compacted meanwhile, the remaining keys are compared at a newer revision.
 func (c *comparison) compareAll(ctx context.Context) error {
 	for from := allKeys; ; {
 		revision := c.revision()
@@ -73,8 +76,8 @@ func (c *comparison) compareAll(ctx context.Context) error {
 	}
 }
 
-// compareChanged compares the keys that muster has changed after since, and the number of
-// all keys.
+// compareChanged checks that etcd and muster agree, at the given revision, on the total
+// number of keys and on each key that has ModRevision > since in muster.
 func (c *comparison) compareChanged(ctx context.Context, since, revision int64) error {
 	theirs, err := c.etcd.Range(ctx, &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, Revision: revision, CountOnly: true})
 	if err != nil {
@@ -95,7 +98,9 @@ func (c *comparison) compareChanged(ctx context.Context, since, revision int64) 
 	return cmp.Or(group.Wait(), err)
 }
 
-// compareRange checks that a range of etcd starts with the keys that muster has there.
+// compareRange reads the range [from, end) from etcd at the given revision. It returns an
+// error unless the result starts with muster's key-value pairs, which are passed as ours.
+// A nil end selects a single key.
 func (c *comparison) compareRange(ctx context.Context, from, end []byte, revision int64, ours []*mvccpb.KeyValue) error {
 	theirs, err := c.etcd.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: int64(len(ours)), Serializable: true})
 	if err != nil {

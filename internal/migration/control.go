@@ -27,8 +27,9 @@ func refusedf(format string, args ...any) error {
 
 var errNotStarted = refusedf("no migration is running; `muster migrate --from ENDPOINTS` starts one")
 
-// Start makes an empty cluster follow the source. It also continues an aborted migration,
-// and replaces the endpoints and credentials of a running one.
+// Start begins to copy the etcd cluster described by source into this cluster, which must
+// be empty. If a migration is already running or was aborted, Start continues that
+// migration with the endpoints and credentials in source.
 func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 	if len(source.Endpoints) == 0 {
 		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)
@@ -57,8 +58,8 @@ func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 	return m.propose(ctx, r, record.Step{Control: &next, Compared: new(int64)})
 }
 
-// checkNewCluster returns an error unless the store is empty and all members can apply the
-// steps of a migration.
+// checkNewCluster returns an error unless the store is empty and every member is running
+// a release that supports migrations.
 func (m *Migrator) checkNewCluster(ctx context.Context) error {
 	if m.revision() > 1 || len(m.Store.Leases()) > 0 || m.Store.Auth().Revision() > 1 {
 		return refusedf("this cluster has or had keys, leases, users or roles; a migration needs a new cluster")
@@ -89,7 +90,8 @@ func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
 	return m.propose(ctx, r, record.Step{Control: &next})
 }
 
-// Abort stops following the source. The cluster keeps its copy and stays read-only.
+// Abort stops copying from etcd. This cluster keeps the data copied so far, and stays
+// read-only.
 func (m *Migrator) Abort(ctx context.Context) error {
 	r, err := m.latest(ctx)
 	switch {

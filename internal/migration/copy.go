@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
-// withSnapshot calls use with a new snapshot of the source, and deletes it afterwards.
+// withSnapshot downloads a snapshot of etcd to a temporary file, passes the file to the
+// callback, and then deletes the file.
 func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) error) error {
 	dir, err := s.Store.MkdirTemp()
 	if err != nil {
@@ -38,8 +39,9 @@ func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) err
 	return use(f)
 }
 
-// copySnapshot stores the changes of a snapshot that the store does not have yet. They
-// become visible together, in the last step.
+// copySnapshot brings the local store up to date with the etcd snapshot f. The missing
+// revisions are written by several proposals, and the last proposal makes them all
+// visible to readers.
 func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	w := s.newWriter()
 	if f.Revision < max(w.last.Revision, s.revision()) {
@@ -63,7 +65,8 @@ func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	return s.apply(ctx, record.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)})
 }
 
-// copyThrough stores the file's changes up to and including a revision.
+// copyThrough copies the changes that follow w.last from the snapshot f to the local
+// store, up to and including the given revision.
 func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int64) error {
 	for {
 		changes, err := f.Changes(w.last, 8*stepBytes)
@@ -78,9 +81,10 @@ func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int
 	}
 }
 
-// deleteMissing deletes the keys whose newest version here is not in the file. The source
-// has replaced or deleted them, and its compaction may have removed the delete. The deletes
-// get the given revision, which is compacted before it becomes visible.
+// deleteMissing deletes each key whose newest local version is missing from the snapshot
+// f. etcd has overwritten or deleted such a key, and may have compacted the tombstone
+// away. The deletes are written at the given revision. Clients never see them, because
+// that revision is compacted before it becomes readable.
 func (w *writer) deleteMissing(ctx context.Context, f *etcdsnap.File, revision int64) error {
 	return w.Store.MigratedKeys(func(puts []etcdsnap.Change) error {
 		missing, err := f.Missing(puts)

@@ -12,9 +12,10 @@ import (
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
-// setAlarm raises or clears the alarm CORRUPT. It is the only way to stop all writes of keys through
-// etcd's API: NOSPACE still allows deletes and lets leases expire. Reads, watches,
-// keep-alives and changes of users continue.
+// setAlarm raises or clears the CORRUPT alarm, to stop or resume writes to the remote
+// cluster. Nothing else in etcd's API stops all writes of keys: NOSPACE still allows
+// deletes and lets leases expire. Reads, watches, keep-alives and changes of users work
+// despite the alarm.
 func (r *remote) setAlarm(ctx context.Context, action pb.AlarmRequest_AlarmAction) error {
 	_, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: etcdsnap.MigrationAlarm, Alarm: pb.AlarmType_CORRUPT})
 	return err
@@ -26,7 +27,8 @@ func (r *remote) alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	return resp.GetAlarms(), err
 }
 
-// catchUp waits until copied returns at least the revision that the source has now.
+// catchUp reads the current revision of source, and waits until the destination cluster
+// has reached that revision. copied() must return the destination's revision.
 func catchUp(ctx context.Context, source *remote, copied func() int64) error {
 	revision, err := source.revision(ctx)
 	for err == nil && copied() < revision {
@@ -35,22 +37,25 @@ func catchUp(ctx context.Context, source *remote, copied func() int64) error {
 	return err
 }
 
-// switchover ends a migration in either direction.
+// switchover is the final phase of a migration, from etcd to muster or back. It waits
+// until writes to the old cluster have ended and the new cluster has the same data.
 type switchover struct {
 	record.Switch
 	source *remote
 	copied func() int64 // returns the revision of the copy
 	report func(activity string)
-	// synchronize copies everything except keys, and compares both sides. last is true
-	// once the source's writes have ended.
+	// synchronize copies state that watch events don't carry, such as leases, and compares
+	// the old cluster with the new cluster. last is true once writes to the old cluster have
+	// ended.
 	synchronize func(ctx context.Context, last bool) error
 }
 
-// run returns the source's last revision when its writes have ended and both sides hold the
-// same data.
+// run waits until writes to the old cluster have ended and the new cluster holds the same
+// data. It returns the old cluster's final revision.
 func (s switchover) run(ctx context.Context) (int64, error) {
-	// Do the slow work while clients can still write. Each round compares only the keys
-	// that changed during the previous one. If the copy can't keep up, writes never stop.
+	// Do the slow work while clients can still write. Each round compares only the keys that
+	// changed during the previous round. Writes are not stopped as long as the new cluster
+	// lags by more than maxLag.
 	for rounds, lag := 0, time.Duration(0); rounds < 2 || lag > maxLag; rounds++ {
 		var err error
 		if lag, err = s.round(ctx, false); err != nil {
@@ -71,10 +76,12 @@ func (s switchover) run(ctx context.Context) (int64, error) {
 	}
 }
 
-// maxLag is how far the copy may be behind when the source's writes are stopped.
+// maxLag is how closely the new cluster must have caught up before a switchover stops
+// writes to the old cluster.
 const maxLag = 2 * time.Second
 
-// round waits for the copy to catch up, and calls synchronize. It returns how long it waited.
+// round waits for the new cluster to reach the old cluster's revision, and then calls
+// s.synchronize(ctx, last). lag is the duration of the wait.
 func (s switchover) round(ctx context.Context, last bool) (lag time.Duration, err error) {
 	s.report("catching up")
 	start := time.Now()
@@ -86,8 +93,9 @@ func (s switchover) round(ctx context.Context, last bool) (lag time.Duration, er
 	return lag, s.synchronize(ctx, last)
 }
 
-// endWrites stops the source's writes, or waits until there was none for the time quiet.
-// It returns the source's revision.
+// endWrites returns the old cluster's revision once writes to that cluster have ended.
+// With s.StopWrites, it stops them by raising an alarm. Otherwise it waits for a period
+// without writes; quiet is the length of that period.
 func (s switchover) endWrites(ctx context.Context, quiet time.Duration) (int64, error) {
 	if s.StopWrites {
 		if err := s.source.setAlarm(ctx, pb.AlarmRequest_ACTIVATE); err != nil {
@@ -108,7 +116,9 @@ func (s switchover) endWrites(ctx context.Context, quiet time.Duration) (int64, 
 	}
 }
 
-// finish opens the cluster for writes, or returns to following if the two sides differ.
+// finish waits for etcd's last write to be copied, and then lets this cluster accept
+// writes. If etcd and muster turn out to differ, the migration goes back to the phase
+// Following instead.
 func (s *session) finish(ctx context.Context) error {
 	if err := catchUp(ctx, s.source, s.copiedRevision); err != nil {
 		return err
@@ -130,14 +140,16 @@ func (s *session) finish(ctx context.Context) error {
 	return err
 }
 
-// failFinish returns to following. The source's writes are resumed only after this step
-// is applied, so that both sides never take writes at once.
+// failFinish records why the migration could not be finished, and sets its phase back to
+// Following. Writes to etcd are resumed only after that change is applied, so etcd and
+// muster never accept writes at the same time.
 func (m *Migrator) failFinish(ctx context.Context, r *record.Record, why string) error {
 	m.Log.Warn("the migration can't be finished", "err", why)
 	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: record.Following, Source: r.Source, Stopped: r.Stopped, Failure: why}})
 }
 
-// resumeWrites lets the source take writes again.
+// resumeWrites clears the alarm that stops writes to etcd, and notes this in the
+// migration's replicated state.
 func (s *session) resumeWrites(ctx context.Context) error {
 	if err := s.source.setAlarm(ctx, pb.AlarmRequest_DEACTIVATE); err != nil {
 		return fmt.Errorf("clear the alarm that stops etcd's writes: %w", err)

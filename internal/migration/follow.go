@@ -19,7 +19,9 @@ const (
 
 func sizeOf(kv *mvccpb.KeyValue) int { return len(kv.Key) + len(kv.Value) + 64 }
 
-// follow keeps the store up to date, until there is an error.
+// follow copies etcd's writes to the local store until an error occurs. It uses a watch,
+// and copies a snapshot at the start and whenever the watch can't deliver the next
+// revision.
 func (s *session) follow(ctx context.Context) error {
 	for {
 		if s.Store.Migration().Copied {
@@ -33,8 +35,8 @@ func (s *session) follow(ctx context.Context) error {
 	}
 }
 
-// applyEvents watches all keys of the source. Revisions that arrive while a step is in
-// flight are proposed together.
+// applyEvents watches all keys in etcd and proposes the events to this cluster. Revisions
+// that arrive while a proposal is in flight are batched into the next proposal.
 func (s *session) applyEvents(ctx context.Context) error {
 	type revision struct {
 		changes []*mvccpb.KeyValue
@@ -83,7 +85,7 @@ func (s *session) applyEvents(ctx context.Context) error {
 	return group.Wait()
 }
 
-// writer proposes changes in order.
+// writer proposes etcd's puts and deletes to this cluster, in revision order.
 type writer struct {
 	*session
 	last etcdsnap.Position // of the last stored change
@@ -91,8 +93,9 @@ type writer struct {
 
 func (s *session) newWriter() *writer { return &writer{s, s.Store.Migration().Last} }
 
-// write stores changes, in as many steps as needed. Unless visible is 0, the last step
-// makes the revisions up to it visible. So readers never see a part of a revision.
+// write proposes changes in batches of about stepBytes. The changes stay hidden at first,
+// so that readers never see part of a revision. If visible != 0, the last batch makes all
+// revisions <= visible readable.
 func (w *writer) write(ctx context.Context, changes []etcdsnap.Change, visible int64) error {
 	for len(changes) > 0 || visible != 0 {
 		n, last := 0, w.last

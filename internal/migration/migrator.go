@@ -26,7 +26,7 @@ type Node interface {
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 }
 
-// Migrator runs the migration of a member's cluster. Its methods may be called
+// Migrator migrates data from etcd into this member's cluster. Its methods may be called
 // concurrently.
 type Migrator struct {
 	Node  Node
@@ -42,8 +42,8 @@ const (
 	maxRetryDelay = 5 * time.Second
 )
 
-// Run does the work of a migration whenever there is one and this member leads. It returns
-// when ctx ends.
+// Run drives any active migration while this member is the leader. It returns when ctx
+// ends.
 func (m *Migrator) Run(ctx context.Context) {
 	for sleep(ctx, checkInterval) == nil {
 		if r := m.Store.Migration(); needsSource(r.Control) && m.leads() {
@@ -52,7 +52,8 @@ func (m *Migrator) Run(ctx context.Context) {
 	}
 }
 
-// needsSource reports whether the leader has to connect to the source.
+// needsSource reports whether the leader needs a connection to etcd in the state c: to
+// copy data, or to resume etcd's writes after an abort.
 func needsSource(c record.Control) bool {
 	return c.Phase == record.Following || c.Phase == record.Finishing || c.Phase == record.Aborted && c.Stopped
 }
@@ -62,7 +63,8 @@ func (m *Migrator) leads() bool {
 	return st.Leader != 0 && st.Leader == st.Self.ID
 }
 
-// lead does what r.Control says, until that changes or this member no longer leads.
+// lead runs the phase of the migration that r describes. It returns when the replicated
+// Control changes, this member loses leadership, or ctx ends.
 func (m *Migrator) lead(ctx context.Context, r *record.Record) {
 	defer m.update(func(p *Progress) { *p = Progress{} })
 	var worker sync.WaitGroup
@@ -78,7 +80,8 @@ func (m *Migrator) lead(ctx context.Context, r *record.Record) {
 	}
 }
 
-// retry runs sessions until one completes its work or ctx ends.
+// retry calls runSession repeatedly, with backoff, until the replicated Control has
+// changed from r.Control or ctx ends.
 func (m *Migrator) retry(ctx context.Context, r *record.Record) {
 	delay, logged := checkInterval, ""
 	for attempt := 0; ; attempt++ {
@@ -101,7 +104,8 @@ func (m *Migrator) retry(ctx context.Context, r *record.Record) {
 	}
 }
 
-// session is the leader's work on one connection to the source.
+// session is the state of a migration on the leader for the lifetime of one connection to
+// etcd.
 type session struct {
 	*Migrator
 	began  *record.Record // the record when the work began
@@ -132,7 +136,7 @@ func (m *Migrator) runSession(ctx context.Context, r *record.Record, attempt int
 	return group.Wait()
 }
 
-// latest returns the record as of a linearizable read.
+// latest returns the migration's replicated state, by a linearizable read.
 func (m *Migrator) latest(ctx context.Context) (*record.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -145,7 +149,8 @@ func (m *Migrator) revision() int64 {
 	return current
 }
 
-// propose applies a step, unless the Control has changed since r was read.
+// propose proposes step through Raft and waits until it is applied. The step is refused
+// if the migration's Control has changed since r was read.
 func (m *Migrator) propose(ctx context.Context, r *record.Record, step record.Step) error {
 	step.Seq = r.Seq
 	if step.Control != nil && !needsSource(*step.Control) {

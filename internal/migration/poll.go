@@ -17,8 +17,9 @@ import (
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
-// poll copies what a watch does not show, and compares the keys, until there is an error.
-// To limit the load on the source, it pauses three times as long as it has worked.
+// poll periodically copies etcd's leases, users, roles and compactions, and compares
+// etcd's keys with muster's, until an error occurs. To limit the load on etcd, each pause
+// lasts at least three times as long as the round before.
 func (s *session) poll(ctx context.Context) error {
 	for {
 		if err := catchUp(ctx, s.source, s.copiedRevision); err != nil {
@@ -35,8 +36,8 @@ func (s *session) poll(ctx context.Context) error {
 	}
 }
 
-// copiedRevision returns the revision of the store, or 0 before the first snapshot is
-// complete.
+// copiedRevision returns the revision of the local store, or 0 until the first snapshot
+// of etcd has been copied completely.
 func (s *session) copiedRevision() int64 {
 	if !s.Store.Migration().Copied {
 		return 0
@@ -44,7 +45,9 @@ func (s *session) copiedRevision() int64 {
 	return s.revision()
 }
 
-// synchronize is one round of poll. The last round reads the remaining time of all leases.
+// synchronize copies etcd's users, roles, compactions and leases, and then compares
+// etcd's keys with muster's. If last is true, it also refreshes the remaining time of
+// leases that were copied earlier.
 func (s *session) synchronize(ctx context.Context, last bool) error {
 	if err := s.syncAuth(ctx, false); err != nil {
 		return err
@@ -58,7 +61,8 @@ func (s *session) synchronize(ctx context.Context, last bool) error {
 	return s.compare(ctx)
 }
 
-// compare compares the keys of both sides, and records the result.
+// compare compares etcd's keys with muster's, and records the result for the migration's
+// status.
 func (s *session) compare(ctx context.Context) error {
 	before := s.Store.Migration().Compared
 	c := comparison{muster: s.Store, etcd: s.source, revision: s.revision, equalAt: before}
@@ -73,9 +77,9 @@ func (s *session) compare(ctx context.Context) error {
 	return s.apply(ctx, record.Step{Compared: &c.equalAt})
 }
 
-// syncAuth copies the users and roles if they have changed. That takes a whole snapshot,
-// because no other request returns the hashes of passwords. etcd 3.4 can't tell whether
-// they have changed; they are then copied if ifUnknown is true.
+// syncAuth copies etcd's users and roles if they have changed. It downloads a whole
+// snapshot, because no other request returns password hashes. etcd 3.4 does not report
+// such changes; with that version, syncAuth copies only if ifUnknown is true.
 func (s *session) syncAuth(ctx context.Context, ifUnknown bool) error {
 	theirs, err := pb.NewAuthClient(s.source.conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	ours := s.Store.Auth()
@@ -89,8 +93,9 @@ func (s *session) syncAuth(ctx context.Context, ifUnknown bool) error {
 	return s.withSnapshot(ctx, func(f *etcdsnap.File) error { return s.apply(ctx, record.Step{Auth: &f.Auth}) })
 }
 
-// syncCompaction compacts as far as the source has. No cheap request returns the compacted
-// revision, so it searches for the lowest revision that can be read.
+// syncCompaction compacts the local store up to etcd's compacted revision. No cheap
+// request returns that revision, so syncCompaction does a binary search for the lowest
+// revision that etcd can still read.
 func (s *session) syncCompaction(ctx context.Context) error {
 	high, compacted := s.Store.Revision()
 	low := max(compacted, 1)
@@ -111,8 +116,8 @@ func (s *session) syncCompaction(ctx context.Context) error {
 	return s.apply(ctx, record.Step{Compacted: low})
 }
 
-// syncLeases adds and removes leases. If all is true, it also updates the remaining time of
-// the leases that the store already has.
+// syncLeases adds and removes local leases to match those in etcd. If all is true, it
+// also updates the remaining time of the leases that the store already has.
 func (s *session) syncLeases(ctx context.Context, all bool) error {
 	ours := s.Store.Leases()
 	wanted, err := s.source.leases(ctx)

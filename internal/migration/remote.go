@@ -48,8 +48,9 @@ type remote struct {
 	token string
 }
 
-// connect connects to the first endpoint that serves a linearizable read. It starts with
-// the endpoint of the given number, so that retries can prefer another member.
+// connect connects to the first endpoint that serves a linearizable read. It tries
+// c.Endpoints in a circle, starting at the index given by first, so that retries can
+// prefer another member.
 func connect(ctx context.Context, c record.Cluster, first int) (*remote, error) {
 	var failures []string
 	for i := range c.Endpoints {
@@ -120,7 +121,8 @@ func tlsConfig(c record.Credentials) (*tls.Config, error) {
 
 func (r *remote) close() { _ = r.conn.Close() }
 
-// login gets a new token, unless another goroutine has already replaced the refused one.
+// login gets a new auth token. refused is the token that the server has rejected; if
+// another goroutine has already replaced that token, login does nothing.
 func (r *remote) login(ctx context.Context, refused string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,8 +137,8 @@ func (r *remote) login(ctx context.Context, refused string) error {
 	return nil
 }
 
-// outgoing adds the token to ctx, and asks the member to fail the request if it has no
-// leader.
+// outgoing returns ctx with gRPC metadata for the auth token and for etcd's
+// require-leader option. It also returns the token.
 func (r *remote) outgoing(ctx context.Context) (_ context.Context, token string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,7 +171,8 @@ func (r *remote) interceptUnary(ctx context.Context, method string, req, resp an
 }
 
 func (r *remote) interceptStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	// This renews the token, and lets the member catch up with its leader.
+	// A linearizable read renews an expired auth token, and makes the remote member catch up
+	// with its leader before the stream opens.
 	if _, err := r.revision(ctx); err != nil {
 		return nil, err
 	}
@@ -203,7 +206,8 @@ func (r *remote) leases(ctx context.Context) (map[int64]bool, error) {
 	return ids, err
 }
 
-// RangeStream implements rangeStreamer for a remote muster.
+// RangeStream reads a range from a remote muster cluster, and calls send with each part
+// of the response.
 func (r *remote) RangeStream(ctx context.Context, req *pb.RangeRequest, _ int, send func(*pb.RangeResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -223,8 +227,8 @@ func (r *remote) RangeStream(ctx context.Context, req *pb.RangeRequest, _ int, s
 // errHistoryLost means that a watch can't deliver the next revision.
 var errHistoryLost = errors.New("the next revision is compacted or too large for a watch")
 
-// watch calls receive with the changes of each revision after the given one, in order,
-// until there is an error. The first change of a call has the sub-revision 0.
+// watch watches all keys, starting at revision after+1, until an error occurs. It calls
+// receive once per revision, in order, with all changes of that revision.
 func (r *remote) watch(ctx context.Context, after int64, receive func([]*mvccpb.KeyValue) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// repeat makes the changes of one revision in etcd, and checks that they get the same
-// revision there.
+// repeat replays the changes of one muster revision in etcd, and checks that etcd assigns
+// them the same revision number.
 func (b *back) repeat(ctx context.Context, changes []*mvccpb.KeyValue) error {
 	revision := changes[0].ModRevision
 	header, err := b.repeatRevoke(ctx, changes)
@@ -39,8 +39,9 @@ func (b *back) repeat(ctx context.Context, changes []*mvccpb.KeyValue) error {
 	return nil
 }
 
-// repeatRevoke revokes a lease if the changes delete exactly its keys, and are too many for
-// a transaction. Otherwise it returns nil.
+// repeatRevoke replays a revision in etcd by revoking a lease, and returns the response
+// header. It does so only if the revision is too large for a transaction and deletes
+// exactly the keys of one lease. Otherwise it returns nil, nil.
 func (b *back) repeatRevoke(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
 	if len(changes) <= kv.MaxTxnOps || sortedDeletes(changes) < len(changes) {
 		return nil, nil
@@ -99,7 +100,8 @@ func (b *back) repeatTxn(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.R
 	return resp.GetHeader(), err
 }
 
-// sortedDeletes returns how many of the first changes are deletes of ascending keys.
+// sortedDeletes returns the length of the longest prefix of changes that consists of
+// deletes in ascending key order.
 func sortedDeletes(changes []*mvccpb.KeyValue) (n int) {
 	for n < len(changes) && changes[n].Version == 0 && (n == 0 || bytes.Compare(changes[n-1].Key, changes[n].Key) < 0) {
 		n++
@@ -107,8 +109,8 @@ func sortedDeletes(changes []*mvccpb.KeyValue) (n int) {
 	return n
 }
 
-// adjacent returns how many of the first keys have no other key of etcd between them, so
-// that one range can delete them. The keys must be sorted.
+// adjacent returns the largest n such that one range delete in etcd can remove keys[:n]
+// without removing any other key. keys must be sorted.
 func (b *back) adjacent(ctx context.Context, keys []*mvccpb.KeyValue) (int, error) {
 	low, high := 1, len(keys)
 	for n := high; low < high; n = (low + high + 1) / 2 {
@@ -125,7 +127,8 @@ func (b *back) adjacent(ctx context.Context, keys []*mvccpb.KeyValue) (int, erro
 	return low, nil
 }
 
-// grant copies a lease to etcd. If muster has revoked it since, its TTL does not matter.
+// grant creates a lease in etcd with the ID and TTL that it has in muster. If muster has
+// already revoked the lease, grant uses an arbitrary TTL.
 func (b *back) grant(ctx context.Context, id int64) error {
 	lease, err := b.muster.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
 	if err == nil {

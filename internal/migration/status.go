@@ -24,8 +24,8 @@ type Status struct {
 	Revision int64        `json:"revision"`
 	Behind   int64        `json:"behind"` // number of revisions, if SourceRevision is known
 
-	// Agrees reports that both sides had the same keys at the revision Compared, and that
-	// no difference was found since.
+	// Agrees reports that etcd and muster had the same keys at the revision in the field
+	// Compared, and that no difference was found since.
 	Agrees   bool  `json:"agrees"`
 	Compared int64 `json:"compared_revision"`
 
@@ -43,10 +43,12 @@ type Progress struct {
 	Problem        string `json:"problem,omitempty"` // the last error, until a retry makes progress
 }
 
-// RequestType is the first and only byte of a member's request for the Status of another.
+// RequestType is the one-byte request by which a member asks another member for its
+// migration [Status].
 const RequestType = 'm'
 
-// Respond returns the response to a request of RequestType.
+// Respond returns this member's migration [Status] as JSON, in response to another
+// member's [RequestType] request.
 func (m *Migrator) Respond() ([]byte, error) { return json.Marshal(m.localStatus()) }
 
 // Status returns the status as the leader knows it.
@@ -97,13 +99,15 @@ func (m *Migrator) update(change func(*Progress)) {
 	change(&m.progress)
 }
 
-// report sets the activity in the status, and clears the last error.
+// report sets the text that describes the migration's current activity in [Status], and
+// clears the last error.
 func (m *Migrator) report(activity string) {
 	m.update(func(p *Progress) { p.Activity, p.Problem = activity, "" })
 }
 
-// measure updates the source's revision and the rate. Its requests also detect a member
-// of the source that no longer responds, which a watch would not.
+// measure polls etcd's revision and updates Progress.SourceRevision and Progress.Rate,
+// until an error occurs. Polling also detects an unresponsive etcd member, which a watch
+// would not notice.
 func (s *session) measure(ctx context.Context) error {
 	type sample struct {
 		at       time.Time

@@ -1,5 +1,6 @@
-// Package record defines the replicated state of a migration from etcd, and the steps
-// that change it. Package migration proposes the steps, and package kv applies them.
+// Package record defines the replicated state of a migration from etcd, and the Raft
+// commands (steps) that change this state. Package migration proposes the steps, and
+// package kv applies them.
 //
 // Records and steps are stored as JSON: never rename a field.
 package record
@@ -17,11 +18,12 @@ import (
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
-// Phase is the phase of a migration. It is empty if there never was one.
+// Phase is the phase of a migration. It is empty if no migration was ever started.
 type Phase string
 
-// The phases. A migration that can't be finished returns to Following, and so does an
-// aborted one that is started again.
+// The phases of a migration. In the phase Following, muster continuously copies etcd's
+// writes. A migration re-enters that phase if finishing fails, or if it is restarted
+// after an abort.
 const (
 	Following Phase = "following"
 	Finishing Phase = "finishing"
@@ -35,13 +37,15 @@ type Record struct {
 	Seq      uint64            `json:"seq"`      // number of changes of Control
 	Last     etcdsnap.Position `json:"last"`     // of the last stored change, which may not be visible yet
 	Copied   bool              `json:"copied"`   // the first snapshot is complete
-	Compared int64             `json:"compared"` // revision at which both sides had the same keys; 0: none
+	Compared int64             `json:"compared"` // revision at which etcd and muster had the same keys; 0: none
 }
 
-// ReadOnly reports whether clients' writes are refused.
+// ReadOnly reports whether the cluster refuses clients' writes because a migration was
+// started and has not finished.
 func (r *Record) ReadOnly() bool { return r.Phase != "" && r.Phase != Finished }
 
-// Incomplete reports whether clients' reads are refused, too.
+// Incomplete reports whether a migration has yet to copy its first snapshot of etcd.
+// Until then, the cluster refuses reads as well as writes.
 func (r *Record) Incomplete() bool { return r.ReadOnly() && !r.Copied }
 
 // Control is the part of a Record that says what the leader has to do.
@@ -60,7 +64,8 @@ type Cluster struct {
 	Credentials
 }
 
-// Credentials hold the content of files, so that members need no copies of them.
+// Credentials authenticate a connection to another cluster. Certificates and keys are
+// stored by content and not by file name, so that every member can use them.
 type Credentials struct {
 	CA       string `json:"cacert,omitempty"` // PEM
 	Cert     string `json:"cert,omitempty"`   // PEM
@@ -80,9 +85,9 @@ type Switch struct {
 
 // Step is one command of a migration. Fields with their zero value change nothing.
 //
-// A step is refused unless Seq is that of the record. If it has Changes or a Revision,
-// After must also be the record's Last. So a step of a former leader, or one that is
-// proposed twice, does no harm.
+// A step is refused unless Step.Seq equals Record.Seq. If the step sets Changes or
+// Revision, Step.After must also equal Record.Last. This makes stale and duplicate
+// proposals harmless.
 type Step struct {
 	Seq     uint64   `json:"seq"`
 	Control *Control `json:"control,omitempty"`

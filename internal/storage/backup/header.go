@@ -13,7 +13,8 @@ import (
 	"strings"
 )
 
-// ErrDamaged means that a file is not a complete backup. The text names the place.
+// ErrDamaged means that a file is not a complete backup. The error message says where the
+// damage is.
 var ErrDamaged = errors.New("damaged backup")
 
 // Header describes the contents of a backup.
@@ -25,7 +26,7 @@ type Header struct {
 	Files     []File `json:"files"` // in the order in which they follow
 }
 
-// File is one file of the image.
+// File describes one file in a backup.
 type File struct {
 	Path string `json:"path"` // relative, with slashes, clean
 	Size int64  `json:"size"` // bytes
@@ -83,7 +84,7 @@ func Detect(r *bufio.Reader) bool {
 	return string(start) == magic
 }
 
-// readHeader reads the header and returns how many bytes it took.
+// readHeader reads the header and returns how many bytes it has read.
 func readHeader(r io.Reader) (h Header, n int, err error) {
 	head := make([]byte, headLen)
 	if _, err := io.ReadFull(r, head); err != nil && !ends(err) {

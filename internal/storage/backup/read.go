@@ -101,8 +101,8 @@ func readFile(in io.Reader, f File, out io.Writer) error {
 // ends reports whether a read failed because the data ended.
 func ends(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
 
-// cut returns the error of a failed read: that the backup ends too early, or err itself
-// if the reader failed.
+// cut converts an EOF error to ErrDamaged, and returns other errors unchanged. where
+// describes the position in the backup, for the error message.
 func cut(err error, where string) error {
 	if ends(err) {
 		return fmt.Errorf("%w: it ends %s", ErrDamaged, where)

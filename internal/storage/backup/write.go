@@ -59,8 +59,8 @@ func (i *Image) list(below string, depth int) error {
 	return nil
 }
 
-// Write writes the backup without the SHA-256 at its end, which is [Header.Size]
-// bytes. It stops with an error when ctx ends.
+// Write writes the backup to w: [Header.Size] bytes, without the trailing SHA-256. It
+// stops with an error when ctx ends.
 func (i *Image) Write(ctx context.Context, w io.Writer) error {
 	head, err := i.encode()
 	if err != nil {

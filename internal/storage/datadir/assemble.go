@@ -67,8 +67,8 @@ func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) (id I
 	return id, moveUp(fs, path)
 }
 
-// moveUp moves the content of the subdirectory into path. It moves the identity file
-// last, because that file marks the directory as complete.
+// moveUp moves the content of Assemble's staging subdirectory into path. It moves the
+// identity file last, because that file marks the directory as complete.
 func moveUp(fs fsys.FS, path string) error {
 	within := filepath.Join(path, assemblyDir)
 	names, err := fs.List(within)
@@ -116,8 +116,8 @@ func checkVacant(fs fsys.FS, path string) error {
 	return nil
 }
 
-// removeAssembled removes what an Assemble has left. The subdirectory is removed last,
-// because it shows that Assemble was interrupted.
+// removeAssembled removes the files of an interrupted Assemble. The staging subdirectory
+// is removed last, because it marks the data directory as incomplete.
 func removeAssembled(fs fsys.FS, path string) error {
 	for _, name := range assembled {
 		if err := fs.RemoveAll(filepath.Join(path, name)); err != nil {

@@ -25,12 +25,12 @@ type Options struct {
 	Room *diskio.Room
 
 	// Offline opens the directory of a stopped node to inspect or change it. The directory
-	// must exist, and the Epoch does not grow.
+	// must exist, and Identity.Epoch, which counts the node's starts, is not incremented.
 	Offline bool
 }
 
-// Dir is an open data directory. Its methods may be called concurrently, except that
-// each document (state and peers) is for one goroutine at a time.
+// Dir is an open data directory. Its methods may be called concurrently, except that only
+// one goroutine at a time may load or save the state file, and likewise the peers file.
 type Dir struct {
 	fs   fsys.FS
 	path string
@@ -42,8 +42,9 @@ type Dir struct {
 	err  error      // ErrFailed, once a document could not be stored
 }
 
-// Open opens the data directory and locks it. It creates the directory if necessary.
-// The identity with the new Epoch is durable on return, and the subdirectories exist.
+// Open opens the data directory and locks it. It creates the directory if necessary. On
+// return, the start counter Identity.Epoch has been durably incremented, and the
+// subdirectories exist.
 //
 // The error is [ErrInUse], [ErrForeign], [ErrOtherNode] or [ErrDamaged]. Existing files
 // are then unchanged.
@@ -164,8 +165,8 @@ func (d *Dir) SnapshotPath() string { return filepath.Join(d.path, snapshotDir) 
 // MachinePath returns the directory of the state machine.
 func (d *Dir) MachinePath() string { return filepath.Join(d.path, machineDir) }
 
-// LoadState decodes the value that SaveState stored last into v. It returns false if
-// there is none. The error is [ErrDamaged], [ErrFailed] or [ErrClosed].
+// LoadState decodes the value last saved by SaveState into v. It returns false if nothing
+// was saved. Possible errors are [ErrDamaged], [ErrFailed] and [ErrClosed].
 func (d *Dir) LoadState(v any) (bool, error) { return d.loadDocument(stateFile, v) }
 
 // SaveState replaces the state by v, encoded as JSON. It is durable on return. If that
@@ -179,7 +180,8 @@ func (d *Dir) SaveFinalState(v any) error { return d.saveDocument(stateFile, nil
 // LoadPeers is like LoadState, for the value that SavePeers stored.
 func (d *Dir) LoadPeers(v any) (bool, error) { return d.loadDocument(peersFile, v) }
 
-// SavePeers is like SaveState, for another document. Both may be called concurrently.
+// SavePeers is like SaveState, but writes the peers file. It may run concurrently with
+// SaveState.
 func (d *Dir) SavePeers(v any) error { return d.saveDocument(peersFile, d.room, v) }
 
 func (d *Dir) loadDocument(name string, v any) (bool, error) {

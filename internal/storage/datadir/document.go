@@ -16,15 +16,16 @@ const (
 	maxDocument = 16 << 20 // size limit of a file in bytes
 )
 
-// document is the JSON in a file; see the package documentation.
+// document is the JSON envelope of a metadata file, such as the identity file. The
+// package documentation describes the format.
 type document struct {
 	Format int             `json:"format"`
 	CRC32C string          `json:"crc32c"`
 	Body   json.RawMessage `json:"body"`
 }
 
-// sum returns the checksum of a document. It includes the format, so that a damaged
-// format is not taken for a newer one.
+// sum returns the checksum of a document. The checksum covers the format version, so that
+// a damaged version number is not mistaken for a newer format.
 func sum(format int, body []byte) string {
 	covered := append(fmt.Appendf(nil, "%d ", format), body...)
 	return fmt.Sprintf("%08x", crc32.Checksum(covered, crc32.MakeTable(crc32.Castagnoli)))

@@ -57,7 +57,8 @@ func (r *record) addBoot(random io.Reader) error {
 	return nil
 }
 
-// load reads the identity. It returns an error if the node has another name.
+// load reads the identity. It returns an error if the stored node name conflicts with
+// name.
 func load(fs fsys.FS, path, name string) (record, error) {
 	file := filepath.Join(path, identityFile)
 	b, err := readAll(fs, file)

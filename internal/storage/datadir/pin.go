@@ -20,9 +20,9 @@ type PinFile struct {
 	path string
 }
 
-// OpenPin checks that a pin can be written at path. The directory must exist: if it is
-// missing, its disk may not be mounted. If fs is nil, it is fsys.OS. The error is
-// [ErrPinPlace].
+// OpenPin returns the [PinFile] at path, or [ErrPinPlace] if the file can't be written.
+// The parent directory must exist: a missing directory may mean that a disk is not
+// mounted. A nil fs means fsys.OS.
 func OpenPin(fs fsys.FS, path string) (*PinFile, error) {
 	fs = cmp.Or(fs, fsys.OS)
 	dir := filepath.Dir(path)
@@ -49,8 +49,8 @@ func OpenPin(fs fsys.FS, path string) (*PinFile, error) {
 // Path returns the path of the file.
 func (p *PinFile) Path() string { return p.path }
 
-// LoadPin decodes the value that SavePin stored last into v. It returns false if there is
-// none. The error is [ErrDamaged].
+// LoadPin decodes the value last saved by SavePin into v. It returns false if nothing was
+// saved, and [ErrDamaged] if the file is damaged.
 func (p *PinFile) LoadPin(v any) (bool, error) {
 	b, err := readAll(p.fs, p.path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -70,8 +70,8 @@ func (p *PinFile) LoadPin(v any) (bool, error) {
 		ErrDamaged, p.path, reason)
 }
 
-// SavePin replaces the pin by v, encoded as JSON. It is durable on return. The error is
-// [ErrFailed].
+// SavePin durably replaces the content of the file with v, encoded as JSON. On failure it
+// returns [ErrFailed].
 func (p *PinFile) SavePin(v any) error {
 	b, err := encode(v)
 	if err == nil {

@@ -42,8 +42,8 @@ func (r *Room) Active() bool {
 	return r.begun && !r.ended
 }
 
-// Close ends all waits except those of RetryPastClose: each writer tries once more. It may
-// be called more than once.
+// Close makes waiting writers try once more and then give up. Writers in RetryPastClose
+// keep waiting. Close may be called more than once.
 func (r *Room) Close() {
 	if r == nil {
 		return

@@ -41,9 +41,9 @@ type State struct {
 	Auth      Auth
 }
 
-// MigrationAlarm is the member ID of the alarm by which a migration stops the writes of the
-// old cluster. It is "muster" in ASCII. This alarm is neither written to a snapshot nor read
-// from one, because the data is intact.
+// MigrationAlarm is the made-up member ID ("muster" in ASCII) under which a migration
+// raises the CORRUPT alarm to stop writes to the old cluster. The alarm does not indicate
+// real corruption, so it is skipped when snapshots are read or written.
 const MigrationAlarm = 0x6d7573746572
 
 // Lease is a lease. Its times are in seconds.

@@ -128,7 +128,7 @@ func appendDecoded[M proto.Message](list *[]M, m M, encoded []byte) error {
 	return proto.Unmarshal(encoded, m)
 }
 
-// get returns nil if the bucket or the key does not exist.
+// get returns the value of key in bucket, or nil if the bucket or the key does not exist.
 func get(tx *bolt.Tx, bucket, key string) []byte {
 	if b := tx.Bucket([]byte(bucket)); b != nil {
 		return b.Get([]byte(key))
@@ -146,9 +146,9 @@ func each(tx *bolt.Tx, bucket string, decode func(key, value []byte) error) erro
 	return nil
 }
 
-// Changes returns the next changes after a position, in order, until they have about
-// maxBytes. It returns none at the end of the file. If etcd was compacting when it took
-// the snapshot, the changes include some that can't be read any more.
+// Changes returns about maxBytes of the changes that follow the given position, in order.
+// The result is empty at the end of the file. If etcd was compacting when it took the
+// snapshot, the result may include compacted changes.
 func (f *File) Changes(after Position, maxBytes int) (changes []Change, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
 		cursor := tx.Bucket([]byte(keyBucket)).Cursor()
@@ -174,7 +174,8 @@ func (f *File) Changes(after Position, maxBytes int) (changes []Change, err erro
 	return changes, err
 }
 
-// Missing returns those of the puts that are not in the file.
+// Missing returns the elements of puts that the file does not contain. It looks them up
+// by revision and sub-revision.
 func (f *File) Missing(puts []Change) (missing []Change, err error) {
 	err = f.view(func(tx *bolt.Tx) error {
 		b := tx.Bucket([]byte(keyBucket))

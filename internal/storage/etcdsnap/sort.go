@@ -69,8 +69,8 @@ func (s *sorter) merge() (*merger, error) {
 	return m, nil
 }
 
-// run reads one run. It holds only the start of its next record, so that memory use
-// does not depend on the size of values.
+// run reads one sorted sequence of records from the sorter's file. It holds only the
+// start of its next record, so that memory use does not depend on the size of values.
 type run struct {
 	in     *bufio.Reader
 	length uint64

@@ -23,9 +23,9 @@ const (
 	changeOverhead   = 64 // approximate bytes of a change besides its key and value
 )
 
-// SpaceToWrite returns the disk space that a [Writer] may need for a number of changes
-// whose keys and values have this many bytes together. It stores them twice, and the
-// pages of the database may be half empty.
+// SpaceToWrite returns the disk space that a [Writer] may need, given the number of
+// changes and the total size of their keys and values. The data is stored both in a
+// temporary file and in the database, whose pages may be half empty.
 func SpaceToWrite(changes, bytes int64) int64 { return 3*(bytes+changes*changeOverhead) + 1<<20 }
 
 // Writer writes the database of a snapshot. The caller appends the SHA-256.
@@ -123,7 +123,8 @@ func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
 	return nil
 }
 
-// write creates all buckets, and fills those that hold no keys.
+// write creates all buckets of a snapshot and stores st in them. The bucket "key" stays
+// empty.
 func (st State) write(tx *bolt.Tx) (err error) {
 	for _, name := range []string{keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket, "cluster", "members", "members_removed"} {
 		if _, err := tx.CreateBucket([]byte(name)); err != nil {

@@ -24,10 +24,9 @@ func SyncDir(fs FS, dir string) error {
 	return nil
 }
 
-// SyncAncestors makes the path to a new directory durable, including directories
-// that an interrupted attempt created. It skips directories that this process may
-// not read, because it did not create them, and file systems that can't sync
-// directories.
+// SyncAncestors syncs every ancestor of dir, so that the path to a new directory is
+// durable. It skips unreadable directories, which this process can't have created, and
+// ignores file systems that can't sync directories.
 func SyncAncestors(fs FS, dir string) error {
 	for up := filepath.Dir(dir); up != dir; dir, up = up, filepath.Dir(up) {
 		err := SyncDir(fs, up)

@@ -51,7 +51,7 @@ func open(name string, flag int) (File, error) {
 	return osFile{f}, nil
 }
 
-// osFile implements SyncData.
+// osFile adds the method SyncData to an os.File, to implement [File].
 type osFile struct{ *os.File }
 
 // held has the absolute paths of the files that this process has locked. The lock of the

@@ -8,10 +8,10 @@ import (
 // Append stores the batches in order with one write, and syncs once if any of
 // them has Sync set. Readers see either all of the batches or none.
 //
-// Append returns [ErrTooLarge], or another error, without changing the log if
-// the batches don't fit: for example, if there is a gap before the first entry.
-// A failed write or sync is [ErrFailed], for this call and for all later ones. If
-// the disk is full and there is an [Options.Room], Append waits instead.
+// Append returns [ErrTooLarge], or another error, without changing the log if the batches
+// are too large or invalid: for example, if there is a gap before the first entry. A
+// failed write or sync is [ErrFailed], for this call and for all later ones. If the disk
+// is full and there is an [Options.Room], Append waits instead.
 func (l *Log) Append(bs []Batch) error {
 	if err := l.failure(); err != nil {
 		return err
@@ -46,8 +46,8 @@ func (l *Log) Append(bs []Batch) error {
 	return nil
 }
 
-// check returns the encoded size of the batches, and whether they must be
-// synced, or an error if they don't fit the log.
+// check returns the encoded size of the batches, and whether they must be synced, or an
+// error if they are too large or their indexes are not contiguous with the log.
 func (l *Log) check(bs []Batch) (size int64, sync bool, err error) {
 	first, last := l.x.mark.Index+1, l.x.last()
 	for i := range bs {

@@ -43,7 +43,7 @@ func (c *cache) put(e *raftpb.Entry) {
 	}
 }
 
-// drop removes the entries up to the index through.
+// drop removes the entries with index <= through.
 func (c *cache) drop(through uint64) {
 	for len(c.entries) > 0 && c.first() <= through {
 		c.removeFirst()

@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// Compact removes the entries up to the index through. The term of the last
-// removed entry remains readable. Compact does nothing if the entries were
-// removed before, and returns an error if through is above LastIndex.
+// Compact removes the entries with index <= through. The term of the last removed entry
+// remains readable. Compact does nothing if the entries were removed before, and returns
+// an error if through is above LastIndex.
 //
 // Disk space is freed by whole segments. If Compact can't free a segment, it
 // writes nothing: then the entries may be back after the next Open.
@@ -48,9 +48,9 @@ func (l *Log) Compact(through uint64) error {
 	return l.removeBefore(needed)
 }
 
-// removeBefore deletes all segments with lower numbers than needed. A synced record
-// already marks them as obsolete. So if a deleted file is back after a crash,
-// recovery ignores its entries.
+// removeBefore deletes the segments with number < needed. A synced record must already
+// mark them as obsolete, so that recovery ignores a deleted file that reappears after a
+// crash.
 func (l *Log) removeBefore(needed uint32) error {
 	l.mu.Lock()
 	n := 0

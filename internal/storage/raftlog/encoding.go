@@ -68,8 +68,8 @@ func (h *header) put(b []byte) {
 	le.PutUint32(b, checksum(b[4:recordHead]))
 }
 
-// parseHeader reads a header at the given offset of a segment. It returns false
-// if there is none.
+// parseHeader decodes the record header in b, which was read at the given segment and
+// offset. It returns false if b is not a valid header for that position.
 func parseHeader(b []byte, segment uint32, offset int64) (header, bool) {
 	h := header{
 		sum: le.Uint32(b[4:]), length: le.Uint32(b[8:]), segment: le.Uint32(b[12:]),
@@ -220,7 +220,7 @@ func parseEntry(b []byte) (entry, error) {
 	return entry{typ: b[1], term: le.Uint64(b[8:]), index: le.Uint64(b[16:]), data: b[entryHead:]}, nil
 }
 
-// message returns the Raft message. Its Data shares e's memory.
+// message converts e to a raftpb.Entry, whose Data shares e's memory.
 func (e entry) message() *raftpb.Entry {
 	typ := raftpb.EntryType(e.typ)
 	m := &raftpb.Entry{Term: new(e.term), Index: new(e.index), Type: &typ}

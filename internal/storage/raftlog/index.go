@@ -47,7 +47,8 @@ func (x *index) term(i uint64) uint64 {
 	return x.at(i).term
 }
 
-// start returns the index after which the log begins, including missing entries.
+// start returns the index just before the log's first entry. During recovery, entries in
+// deleted segments count as part of the log; see index.missing.
 func (x *index) start() uint64 {
 	if x.missing != nil {
 		return x.missing.Index
@@ -65,7 +66,8 @@ func (x *index) put(i uint64, p location) error {
 	return nil
 }
 
-// truncate removes the entries after last, start() <= last <= last().
+// truncate removes the entries with index > last. It requires x.start() <= last <=
+// x.last().
 func (x *index) truncate(last uint64) {
 	if last >= x.mark.Index {
 		x.locs = x.locs[:last-x.mark.Index]
@@ -94,7 +96,8 @@ func (x *index) compact(m Mark) error {
 	return nil
 }
 
-// begin applies the first item of a segment, which describes the log before it.
+// begin adjusts the index to b, the first item of a segment. b states which entries the
+// log had when the segment was created.
 func (x *index) begin(b begin) error {
 	if b.last < b.mark.Index {
 		return fmt.Errorf("the segment's header has the invalid index range (%d, %d]", b.mark.Index, b.last)
@@ -113,8 +116,8 @@ func (x *index) begin(b begin) error {
 	return nil
 }
 
-// firstNeeded returns the number of the oldest segment that holds an entry, or
-// current if there is no entry.
+// firstNeeded returns the number of the oldest segment that holds an entry, or its
+// argument, the active segment's number, if the log is empty.
 func (x *index) firstNeeded(current uint32) uint32 {
 	if len(x.locs) == 0 {
 		return current

@@ -89,7 +89,7 @@ type Log struct {
 	dir string
 	opt Options
 
-	// For the goroutine that appends.
+	// Only the goroutine that appends uses these fields.
 	w       writer
 	buf     []byte     // the record to be written
 	pending []location // of the entries in buf

@@ -123,8 +123,9 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 	return newSegment(number, path, f, info.Size()), nil
 }
 
-// readFirstRecord checks the start of a segment. It was synced before the file got
-// its name, so an incomplete record is damage.
+// readFirstRecord reads and checks the first record of a segment. That record is synced
+// before the file is renamed into place, so an incomplete record means corruption and not
+// a torn write.
 func readFirstRecord(seg *segment) (link, error) {
 	s := scanner{seg: seg, limit: seg.size.Load(), off: fileHeader}
 	if s.limit < fileHeader {
@@ -157,8 +158,8 @@ func readFirstRecord(seg *segment) (link, error) {
 	return link{seg: seg, begin: it.begin, start: s.off}, nil
 }
 
-// replay reads the records of a segment into the index. The returned scanner is
-// at the end of the last complete record.
+// replay reads the records of a segment into the index, with window as the read buffer.
+// The returned scanner is at the end of the last complete record.
 func (l *Log) replay(k link, window []byte) (scanner, error) {
 	s := scanner{seg: k.seg, limit: k.seg.size.Load(), off: fileHeader, synced: k.start, window: window[:0]}
 	if k.limit >= 0 {
@@ -221,12 +222,13 @@ func (l *Log) replayRecord(seg *segment, h header, payload []byte) error {
 	})
 }
 
-// continueAfter starts a segment after the newest one, which s has read.
+// continueAfter ends recovery by starting a new segment. s is the scanner that has read
+// the newest existing segment, and numbers lists all segments on disk.
 //
-// The entries that were not certainly synced are copied into the new segment,
-// and ignored in the old one: after a failed fsync, they may be in memory only
-// although they can be read. If nothing remains in the old segment, the new one
-// replaces it, so that restarts don't accumulate files.
+// Entries that are not known to be synced are copied into the new segment and ignored in
+// the old segment: after a failed fsync, they may exist only in the page cache. If
+// nothing remains in the old segment, the new one replaces it, so that restarts don't
+// accumulate files.
 func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	x := &l.x
 	last := x.last() // the last entry that is not copied
@@ -251,8 +253,8 @@ func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	return l.removeUnneeded(b.prev, numbers)
 }
 
-// removeUnneeded removes the segments that are not part of the log. prev is the
-// number of the segment before the current one.
+// removeUnneeded removes the segments that are not part of the log. numbers lists the
+// segments found on disk. prev is the number of the segment before the current one.
 func (l *Log) removeUnneeded(prev uint32, numbers []uint32) error {
 	first := l.x.firstNeeded(l.w.seg.number)
 	var needed []*segment

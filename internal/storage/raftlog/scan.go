@@ -59,8 +59,9 @@ func (s *scanner) next() (header, []byte, bool, error) {
 	return h, payload, true, nil
 }
 
-// findSyncMark is called if there is no complete record at s.off. It returns the
-// offset of a later header which states that the bytes at s.off were synced, or 0.
+// findSyncMark tells corruption from a torn write when the record at s.off is incomplete.
+// It returns the offset of a later record header that says the bytes at s.off were
+// synced, or 0 if there is no such header.
 func (s *scanner) findSyncMark() (int64, error) {
 	for off := s.off + 8; off+recordHead <= s.limit; off += 8 {
 		b, err := s.bytes(off, recordHead)

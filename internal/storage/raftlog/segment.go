@@ -161,8 +161,9 @@ func (l *Log) rotate() error {
 	return nil
 }
 
-// startSegment creates a segment and makes it the current one. entries are the
-// last entries of the log, which are copied into the segment.
+// startSegment creates a segment and makes it the current one. The segment's first record
+// has the sequence number seq and starts with b. entries are the last entries of the log,
+// which are copied into the segment.
 func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb.Entry) error {
 	l.buf = appendBegin(beginRecord(appendFileHeader(l.buf[:0])), b)
 	if l.x.hard != nil {

@@ -25,9 +25,9 @@ type Options struct {
 	// Cluster is the expected name of the cluster. It protects against the wrong directory.
 	// "" accepts any.
 	Cluster string
-	// Outdated permits re-forming the cluster around a member that an earlier re-forming has
-	// left out. The cluster that resulted from the earlier one is then abandoned, with
-	// everything that was written to it since.
+	// Outdated allows ForceNew on a member that an earlier ForceNew has excluded from the
+	// cluster. The cluster created by the earlier call is then abandoned, with all its later
+	// writes.
 	Outdated bool
 }
 
@@ -51,12 +51,14 @@ type Report struct {
 	Committed uint64 `json:"committed"`   // as far as this member knows; later entries may have been committed too
 	Snapshot  uint64 `json:"snapshot"`    // index of the newest snapshot; 0: none
 
-	// Members are those at the end of the log, even if that is not committed.
+	// Members is the membership as of the last log entry, even if that entry is not
+	// committed.
 	Members []cluster.Member    `json:"members"`
 	Removed []cluster.Tombstone `json:"removed,omitempty"`
 	Joint   bool                `json:"joint"` // the log ends in a joint configuration
 
-	// Outdated says how this member knows that the cluster was re-formed without it.
+	// Outdated describes the evidence that a ForceNew on another member has excluded this
+	// member from the cluster. It is empty if there is no such evidence.
 	Outdated string `json:"outdated,omitempty"`
 	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
 }
@@ -83,9 +85,10 @@ type Outcome struct {
 	Before  bool                `json:"before"`  // an earlier call had already done it
 }
 
-// Inspect reads the data directory of a stopped member. Like a start, it completes steps
-// that a crash has interrupted, but changes nothing else. It returns the errors of packages
-// datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the node runs.
+// Inspect reads the data directory of a stopped member. Like a starting node, it
+// completes operations that a crash has interrupted, but changes nothing else. It returns
+// the errors of packages datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the
+// node runs.
 func Inspect(dir string, opt Options) (Report, error) {
 	p, err := open(dir, opt)
 	if err != nil {
@@ -181,7 +184,8 @@ func (p *stopped) report() Report {
 	return r
 }
 
-// outdated is the reason that Options.Outdated ignores.
+// outdated is the message with which ForceNew refuses a member that an earlier ForceNew
+// has excluded. Options.Outdated overrides this refusal.
 const outdated = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
 
 // unfit returns why the cluster can't be re-formed around the member, or "".

@@ -33,9 +33,9 @@ type Restored struct {
 	Index     uint64            `json:"index"` // at which the log begins
 }
 
-// Restore creates the data directory of the only member of a new cluster, with the state of
-// a backup. write writes the files of the state machine into an empty directory and returns
-// their index, which must be at least 2.
+// Restore creates the data directory of the only member of a new cluster, with the state
+// of a backup. The callback must write the state machine's files into an empty directory
+// and return their applied index, which must be at least 2.
 //
 // The cluster gets a new ID, so members of the original cluster are refused. Other nodes join
 // with empty data directories.
@@ -64,7 +64,9 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 	return out, err
 }
 
-// found writes the first snapshot and the log of the new cluster.
+// found writes the first snapshot and the log of a new cluster, and returns the
+// snapshot's index. raw is the encoded genesis record, which names the first member.
+// write is the callback of [Restore].
 func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (uint64, error) {
 	g, err := wire.DecodeGenesis(raw)
 	if err != nil {

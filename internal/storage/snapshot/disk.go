@@ -95,9 +95,8 @@ func (d disk) checksum(name string, limit int64, sync bool) (int64, hash.Hash32,
 	return n, sum, err
 }
 
-// tree lists the files and directories below dir as relative paths with slashes.
-// The files are sorted. A directory comes after those in it, so that dir itself,
-// as ".", is the last one.
+// tree lists the files and directories below dir as relative paths with slashes. The
+// files are sorted. Each directory is listed after its subdirectories, so "." comes last.
 func (d disk) tree(dir string) (files, dirs []string, err error) {
 	var walk func(rel string) error
 	walk = func(rel string) error {

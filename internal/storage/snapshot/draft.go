@@ -89,7 +89,8 @@ func (d *Draft) commit(meta Meta) (*Snapshot, error) {
 	return s.publish(d.dir, m)
 }
 
-// file describes one file of the draft and makes its content durable.
+// file syncs one file of the draft and returns its manifest entry. If the file is an
+// unchanged hard link into the previous snapshot, the known checksum is reused.
 func (d *Draft) file(name string, previous *Snapshot) (File, error) {
 	disk, full := d.store.disk, filepath.Join(d.Dir(), name)
 	info, err := disk.fs.Stat(full)

@@ -37,9 +37,8 @@ func storageError(err error) error {
 	return syncError(err)
 }
 
-// syncError adds ErrStorage to the error of a sync. It never adds ErrNoSpace,
-// because callers retry after that, and a repeated sync can succeed although data
-// has been lost.
+// syncError wraps the error of a sync in ErrStorage. It never uses ErrNoSpace, which
+// would make callers retry: a repeated sync can succeed although data has been lost.
 func syncError(err error) error {
 	if err == nil {
 		return nil

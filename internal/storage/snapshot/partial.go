@@ -47,7 +47,8 @@ const progressSize = 24
 
 func (s *Store) partialDir() string { return filepath.Join(s.dir, partialName) }
 
-// resumable reports whether there is a partly received snapshot with a readable offer.
+// resumable reports whether there is a partly received snapshot whose manifest, the file
+// OFFER, is readable.
 func (s *Store) resumable() bool {
 	_, _, err := s.readOffer()
 	return err == nil
@@ -61,8 +62,9 @@ func (s *Store) readOffer() (m manifest, encoded []byte, err error) {
 	return m, encoded, err
 }
 
-// openPartial continues the partly received snapshot if the offer is the same as
-// before. Otherwise it removes it and starts a new one.
+// openPartial prepares to receive the snapshot that offer describes. It resumes an
+// interrupted transfer of the same snapshot, and discards any other partly received
+// snapshot.
 func (s *Store) openPartial(offer manifest) (*partial, error) {
 	encoded, err := offer.encode()
 	if err != nil {
@@ -100,8 +102,8 @@ func (s *Store) removePartial() error {
 	return s.disk.remove(s.partialDir())
 }
 
-// removeStalePartial removes a partly received snapshot that is not newer than the
-// newest one. It does nothing while a Receive is running.
+// removeStalePartial removes a partly received snapshot if the store has a complete
+// snapshot that is at least as new. It does nothing while a Receive is running.
 func (s *Store) removeStalePartial() error {
 	if !s.beginReceiving() {
 		return nil
@@ -130,8 +132,8 @@ func (s *Store) keepPartial(cause error) error {
 	return cause
 }
 
-// resume determines after a restart how much of the data can be used: the files
-// with the right checksum, and the durable bytes of the next one.
+// resume finds the position at which a transfer continues after a restart. It keeps the
+// complete files whose checksums match, and the synced part of the first incomplete file.
 func (p *partial) resume() error {
 	for ; p.file < len(p.offer.Files); p.file++ {
 		f := p.offer.Files[p.file]
@@ -166,16 +168,16 @@ func (p *partial) resume() error {
 	return err
 }
 
-// name returns the path of the next file.
+// name returns the path of the file being received.
 func (p *partial) name() string { return filepath.Join(p.dir, dataDir, p.offer.Files[p.file].Path) }
 
 // have returns the number of bytes received.
 func (p *partial) have() int64 { return p.before + p.offset }
 
-// left returns how many bytes of the next file are missing.
+// left returns how many bytes of the file being received are missing.
 func (p *partial) left() int64 { return p.offer.Files[p.file].Size - p.offset }
 
-// openFile opens the next file for writing.
+// openFile opens the file being received, for writing.
 func (p *partial) openFile() error {
 	if err := p.disk.mkdir(filepath.Dir(p.name())); err != nil {
 		return err
@@ -190,7 +192,7 @@ func (p *partial) openFile() error {
 	return storageError(err)
 }
 
-// write appends to the next file.
+// write appends b to the file being received.
 func (p *partial) write(b []byte) error {
 	p.sum.Write(b)
 	if _, err := p.open.WriteAt(b, p.offset); err != nil {
@@ -206,7 +208,7 @@ func (p *partial) write(b []byte) error {
 	return p.saveProgress()
 }
 
-// finishFile verifies the next file, which is complete, and makes it durable.
+// finishFile verifies and syncs the current file once all its bytes have arrived.
 func (p *partial) finishFile() error {
 	f, sum := p.offer.Files[p.file], p.sum.Sum32()
 	if err := p.closeFile(); err != nil {
@@ -226,7 +228,7 @@ func (p *partial) finishFile() error {
 	return p.disk.syncTree(filepath.Join(p.dir, dataDir))
 }
 
-// closeFile makes the received bytes of the next file durable.
+// closeFile syncs and closes the file being received.
 func (p *partial) closeFile() error {
 	f := p.open
 	p.open = nil
@@ -303,8 +305,8 @@ func (s *Store) completePartial(p *partial) (*Snapshot, error) {
 		return nil, err
 	}
 	s.partial = nil
-	// The directory remains only if the same snapshot was created meanwhile. The
-	// two files are not needed any more.
+	// Remove the leftovers of the transfer. p.dir still exists only if the store got the same
+	// snapshot in another way meanwhile.
 	for _, name := range []string{p.dir, filepath.Join(snap.dir, offerName), filepath.Join(snap.dir, progressName)} {
 		_ = s.disk.remove(name)
 	}

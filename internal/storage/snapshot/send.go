@@ -174,8 +174,8 @@ func (s *sender) cause(err error) error {
 	return err
 }
 
-// sendFile sends a file from the offset on. If that is the whole file, it verifies
-// the checksum. Otherwise only the receiver can do so.
+// sendFile sends f, starting at offset. If offset is 0, it also verifies the file's
+// checksum. Otherwise only the receiver can verify the checksum.
 func (s *sender) sendFile(ctx context.Context, f File, offset int64) error {
 	name := filepath.Join(s.snap.Dir(), f.Path)
 	file, err := s.snap.disk.fs.Open(name)

@@ -58,8 +58,8 @@ func (s *Store) load() error {
 	if err := s.disk.syncDir(filepath.Dir(s.dir)); err != nil {
 		return err
 	}
-	// An earlier process may have died between a rename and the sync. Make the
-	// names durable before a snapshot is used, or one in the trash is deleted.
+	// An earlier process may have died between a rename and the sync. Sync the directory
+	// before any snapshot is used or deleted.
 	if err := s.disk.syncDir(s.dir); err != nil {
 		return err
 	}
@@ -168,9 +168,9 @@ func (s *Store) delete(dir string) error {
 	return s.disk.remove(trash)
 }
 
-// publish writes the manifest into a directory whose other files are durable, and
-// makes it visible as a snapshot. If there is already a snapshot of the same index,
-// publish returns that one and leaves the directory.
+// publish turns dir into a snapshot of the store: it writes the manifest and renames dir.
+// The files in dir must already be durable. If the store has a snapshot with the same
+// index, publish returns that snapshot and leaves dir in place.
 func (s *Store) publish(dir string, m manifest) (*Snapshot, error) {
 	b, err := m.encode()
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// idleTimeout is how long the other member may be silent, or accept no data. It
-// sends "wait" while it works.
+// idleTimeout is how long a read or write of a transfer may block. A busy receiver sends
+// "wait" packets to keep the sender from timing out.
 const idleTimeout = 30 * time.Second
 
 // maxMessage is the size limit of the Raft message that is sent with a snapshot.
@@ -55,7 +55,8 @@ func (s *stream) Write(frame []byte) (int, error) {
 
 func (s *stream) send(p packet) error { return wire.WriteJSON(s, wire.KindSnapshot, p) }
 
-// sendChunk sends a frame. Its payload starts at wire.FrameHeaderLen.
+// sendChunk sends a chunk of file data. The first wire.FrameHeaderLen bytes of frame are
+// reserved for the header, which sendChunk fills in.
 func (s *stream) sendChunk(frame []byte) error {
 	wire.SealFrame(frame, wire.KindChunk)
 	_, err := s.Write(frame)

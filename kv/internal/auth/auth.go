@@ -87,8 +87,8 @@ func (s *State) User(name string) (*authpb.User, bool) {
 	return nil, false
 }
 
-// Role returns the role with this name, if it exists. The permissions of the role root
-// are not listed in it: it has all of them.
+// Role returns the role with this name, if it exists. The root role has all permissions,
+// although the result does not list them.
 func (s *State) Role(name string) (*authpb.Role, bool) {
 	r, ok := s.roles[name]
 	return r, ok

@@ -26,9 +26,10 @@ var ErrNoPasswordUser = status.Error(codes.Unknown, "auth: authentication failed
 type Record struct{ Key, Value []byte } // Value is nil if the record was deleted
 
 // Apply executes a request that changes users or roles, enables or disables
-// authentication, or issues a token, with etcd's rules. index is its log index. Apply
-// returns the new state, which is s if nothing has changed, and the changed records. If
-// the request is refused, it returns a gRPC error.
+// authentication, or issues a token, with etcd's rules. index is the request's log index,
+// and h the header for the response. Apply returns the new state, which is s if nothing
+// has changed, and the changed records. If the request is refused, it returns a gRPC
+// error.
 //
 // Every change of users or roles increases the revision. A request that changes nothing
 // does not.
@@ -50,8 +51,8 @@ func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (ne
 	return &e.State, e.records, resp, e.err
 }
 
-// Replace returns a state with the given users and roles, and the records that turn old
-// into that state.
+// Replace returns a state with the given users and roles, and the records that must be
+// written or deleted to replace the old state on disk.
 func Replace(old *State, enabled bool, revision uint64, users []*authpb.User, roles []*authpb.Role) (*State, []Record, error) {
 	e := edit{State: *New()}
 	e.enabled, e.revision = enabled, revision
@@ -280,8 +281,8 @@ func (e *edit) roleDelete(name string) error {
 }
 
 // roleGrant adds a permission to a role. If the role has a permission for the same key
-// and range_end, its type is changed. etcd sometimes misses that when several permissions
-// have the same key, and then keeps both.
+// and range_end, that permission is replaced. etcd differs: if several permissions start
+// at the same key, it may keep the old permission as well.
 func (e *edit) roleGrant(r *pb.AuthRoleGrantPermissionRequest) error {
 	p := r.GetPerm()
 	if p == nil {

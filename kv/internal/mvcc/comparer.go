@@ -19,9 +19,9 @@ func NewComparer() *pebble.Comparer {
 	return &c
 }
 
-// separator returns a short key between a and b if their prefixes differ. For two
-// versions of the same user key it returns a: a shortened suffix would save little,
-// and would not be a valid revision.
+// separator implements pebble.Comparer.Separator: it appends to dst a short key k with a
+// <= k < b. For two versions of one user key, k == a: a shortened suffix would save
+// little, and would not be a valid revision.
 func separator(dst, a, b []byte) []byte {
 	ap, bp := a[:split(a)], b[:split(b)]
 	if bytes.Equal(ap, bp) {
@@ -44,9 +44,9 @@ func successor(dst, a []byte) []byte {
 	return dst
 }
 
-// immediateSuccessor returns the next possible prefix. If a ends with the zero byte
-// that terminates a prefix, longer keys have the same prefix, so the next one ends
-// with 01.
+// immediateSuccessor appends to dst the smallest key prefix that is greater than the
+// given prefix. Normally it adds a zero byte. If the prefix ends with the terminator 00,
+// adding bytes would not make a new prefix, so the terminator is changed to 01 instead.
 func immediateSuccessor(dst, a []byte) []byte {
 	dst = append(dst, a...)
 	if n := len(dst); len(a) > 0 && dst[n-1] == terminator {

@@ -38,7 +38,8 @@ const (
 	Created EventKind = 2
 )
 
-// eventRecordLen is the size, in bytes, at which a record is complete.
+// eventRecordLen is the size, in bytes, at which an event log record is closed and a new
+// record begins.
 const eventRecordLen = 32 << 10
 
 // Event is one change of a key.
@@ -49,21 +50,22 @@ type Event struct {
 	Key     []byte // aliases the record
 }
 
-// AppendEventKey appends the key of the record whose first change is r.
+// AppendEventKey appends the key of the event log record whose first change is r.
 func AppendEventKey(dst []byte, r Revision) []byte {
 	dst = append(dst, eventSpace)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.Main))
 	return binary.BigEndian.AppendUint32(dst, r.Sub)
 }
 
-// EventBounds returns the bounds of the records whose first change is not before from.
+// EventBounds returns the Pebble key bounds of the event log records that start at or
+// after the given revision.
 func EventBounds(from Revision) (lower, upper []byte) {
 	return AppendEventKey(nil, from), []byte{eventSpace + 1}
 }
 
-// AppendEvent appends a change to a record, which may be empty. last is the main
-// revision of the previous change in the record; for the first change it equals
-// main.
+// AppendEvent appends a change to the event log record in dst, which may be empty. user
+// is the changed key, and main the change's main revision. last is the main revision of
+// the previous change in the record, or equals main if the record is empty.
 func AppendEvent(dst []byte, last, main int64, kind EventKind, user []byte) []byte {
 	if len(dst) == 0 {
 		dst = append(dst, eventFormat)
@@ -73,7 +75,8 @@ func AppendEvent(dst []byte, last, main int64, kind EventKind, user []byte) []by
 	return append(dst, user...)
 }
 
-// AppendEvents appends the changes of a record to dst. Their keys alias the record.
+// AppendEvents decodes an event log record, given its Pebble key and value, and appends
+// the events to dst. The events' keys alias record.
 func AppendEvents(dst []Event, key, record []byte) ([]Event, error) {
 	dst, ok := appendEvents(dst, key, record)
 	if !ok {

@@ -57,9 +57,9 @@ func AppendSuffix(dst []byte, r Revision) []byte {
 // user, and after those of lower user keys.
 func appendBound(dst, user []byte) []byte { return appendEscaped(append(dst, keySpace), user) }
 
-// SplitVersion splits the Pebble key of a version into user key and revision. user
-// aliases key or, if the user key had to be unescaped, newBuf, which is buf, grown
-// if necessary. ok is false if key is not the key of a version.
+// SplitVersion splits the Pebble key of a version into user key and revision. buf is
+// scratch space for unescaping, and is returned, possibly grown, as newBuf. user aliases
+// either key or newBuf. ok is false if key is not the key of a version.
 func SplitVersion(key, buf []byte) (user, newBuf []byte, r Revision, ok bool) {
 	n := len(key) - SuffixLen
 	if n < 2 || key[0] != keySpace || key[n-1] != terminator {
@@ -111,8 +111,9 @@ func appendUnescaped(dst, esc []byte) ([]byte, bool) {
 	}
 }
 
-// split returns the length of a key's prefix. In other keyspaces the prefix has no
-// meaning, but is consistent with the order.
+// split implements pebble.Comparer.Split. For the key of a version, it returns the length
+// without the revision. For other keys the result has no meaning, but is consistent with
+// their order.
 func split(key []byte) int {
 	if i := bytes.IndexByte(key, terminator); i >= 0 {
 		return i + 1

@@ -141,8 +141,8 @@ func (c *Cursor) Next() {
 	}
 }
 
-// skipToLive moves forward to the next version that is current at the cursor's
-// revision and not a tombstone. That may be the one at the iterator's position.
+// skipToLive moves forward to the next version that is current at the cursor's revision
+// and not a tombstone. It does not move if the iterator is already at such a version.
 func (c *Cursor) skipToLive() {
 	c.OK = false
 	for c.it.Valid() {
@@ -163,8 +163,8 @@ func (c *Cursor) skipToLive() {
 }
 
 // skipNewer skips the versions of the current key that are newer than the cursor's
-// revision. It tries a single step first, because while all keys are being deleted
-// each has one such version.
+// revision. It tries Next before seeking, because during a large range delete each key
+// has only its tombstone to skip.
 func (c *Cursor) skipNewer() {
 	c.r.seek = AppendSuffix(append(c.r.seek[:0], prefixOf(c.it.Key())...), Revision{Main: c.main, Sub: Newest})
 	if c.it.Next() && bytes.Compare(c.it.Key(), c.r.seek) < 0 {
@@ -172,8 +172,8 @@ func (c *Cursor) skipNewer() {
 	}
 }
 
-// skipKey skips the remaining versions of the current key. It tries a single step
-// first, because most keys have few versions.
+// skipKey skips the remaining versions of the current key. It tries Next before seeking,
+// because most keys have few versions.
 func (c *Cursor) skipKey() {
 	prefix := append(c.r.seek[:0], prefixOf(c.it.Key())...)
 	c.r.seek = prefix

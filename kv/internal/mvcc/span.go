@@ -47,11 +47,11 @@ func (s Span) appendBounds(lower, upper []byte) ([]byte, []byte) {
 	return lower, appendBound(upper, s.To)
 }
 
-// Spans is a set of keys: spans of more than one key, sorted, which neither overlap
-// nor touch. It is immutable.
+// Spans is an immutable set of keys, stored as sorted ranges that neither overlap nor
+// touch. No element has Single set.
 type Spans []Span
 
-// With returns a set that also contains the keys of more.
+// With returns the union of s and the given spans.
 func (s Spans) With(more ...Span) Spans {
 	if len(more) == 0 {
 		return s
@@ -77,8 +77,8 @@ func (s Spans) With(more ...Span) Spans {
 	return set
 }
 
-// reaches reports whether a span that ends at to overlaps or touches one that starts
-// at key.
+// reaches reports whether key <= to, where a nil upper bound is infinite. It is used to
+// find spans that overlap or touch.
 func reaches(to, key []byte) bool { return to == nil || bytes.Compare(key, to) <= 0 }
 
 // Contains reports whether the set contains all keys of the span. As in etcd's

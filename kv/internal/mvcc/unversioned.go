@@ -29,7 +29,8 @@ func AppendAttachment(dst []byte, lease int64, user []byte) []byte {
 	return append(dst, user...)
 }
 
-// AttachmentBounds returns the bounds of the attachments of one lease.
+// AttachmentBounds returns the Pebble key bounds of the records that attach user keys to
+// the given lease.
 func AttachmentBounds(lease int64) (lower, upper []byte) {
 	lower = AppendAttachment(nil, lease, nil)
 	if lease == -1 { // the highest ID as an unsigned number
@@ -38,7 +39,8 @@ func AttachmentBounds(lease int64) (lower, upper []byte) {
 	return lower, AppendAttachment(nil, lease+1, nil)
 }
 
-// AttachedKey returns the user key in the key of an attachment. It aliases key.
+// AttachedKey extracts the user key from a Pebble key made by [AppendAttachment]. The
+// result aliases key.
 func AttachedKey(key []byte) (user []byte, ok bool) {
 	if len(key) < 1+8 || key[0] != attachSpace {
 		return nil, false
@@ -52,7 +54,8 @@ func AuthKey(kind byte, name string) []byte {
 	return append([]byte{authSpace, kind}, name...)
 }
 
-// AuthBounds returns the bounds of the keys of one kind.
+// AuthBounds returns the Pebble key bounds of the auth records of one kind, such as users
+// or roles.
 func AuthBounds(kind byte) (lower, upper []byte) {
 	return []byte{authSpace, kind}, []byte{authSpace, kind + 1}
 }

@@ -8,9 +8,9 @@ import (
 
 // Writer adds changes to Pebble batches. It reuses its buffers.
 type Writer struct {
-	// MissedDelete means that a key of the next batch is created although it has an
-	// older version that is no tombstone. No change of that batch is logged as Created,
-	// so that the purge looks for older versions. Write resets the field.
+	// MissedDelete must be set if the next batch re-creates a key whose deletion was never
+	// stored. Write then marks no event of the batch as Created, so that the purge of
+	// compacted history still looks for the key's older versions. Write resets the field.
 	MissedDelete bool
 
 	key, record []byte
@@ -72,8 +72,9 @@ func (w *Writer) events(b *pebble.Batch, changes []Change) error {
 	return nil
 }
 
-// follows reports whether next can follow previous in one record, which does not store
-// sub-revisions. Imported history has gaps where it was compacted.
+// follows reports whether two changes can be neighbors in one event log record. A record
+// does not store sub-revisions, so they must count up from 0 without gaps. Imported
+// history can have gaps where it was compacted.
 func follows(next, previous Revision) bool {
 	if next.Main == previous.Main {
 		return next.Sub == previous.Sub+1

@@ -38,9 +38,9 @@ func (c *chunk) indexOf(r mvcc.Revision) int {
 
 func (c *chunk) contains(r mvcc.Revision) bool { return !r.Less(c.from) && r.Less(c.next) }
 
-// inSpan returns the indexes, from n on, of the events in a span, in ascending
-// order. ok is false if they are more than a quarter of the chunk: visiting all
-// events is then cheaper.
+// inSpan returns the indexes >= n of the events whose keys are in s, in ascending order.
+// ok is false if s matches more than a quarter of the chunk's events: a full scan is then
+// cheaper.
 func (c *chunk) inSpan(s mvcc.Span, n int) (list []int32, ok bool) {
 	c.sort.Do(func() {
 		c.byKey = make([]int32, len(c.events))
@@ -68,7 +68,8 @@ func (c *chunk) inSpan(s mvcc.Span, n int) (list []int32, ok bool) {
 	return list, true
 }
 
-// chunkCache keeps the chunks that were used last, while any watch is behind.
+// chunkCache caches recently read parts of the event log for as long as any watch is
+// catching up.
 type chunkCache struct {
 	mu      sync.Mutex
 	entries []*chunkEntry // the most recently used is last
@@ -90,7 +91,7 @@ const (
 	chunkCacheBytes = 4 << 20 // bytes of versions that one chunk caches
 )
 
-// get returns the chunk that contains revision at, for use by w. If it is not
+// get returns the chunk that contains the given revision, for use by w. If it is not
 // cached, get calls read; concurrent callers wait for the result.
 func (cs *chunkCache) get(at mvcc.Revision, w *watcher, read func() (*chunk, error)) (*chunk, error) {
 	r, mustRead := cs.find(at)
@@ -110,9 +111,9 @@ func (cs *chunkCache) get(at mvcc.Revision, w *watcher, read func() (*chunk, err
 	return r.chunk, nil
 }
 
-// find returns the entry that contains revision at. If there is none, find adds an
-// entry that starts there and returns mustRead == true: the caller must then read
-// the chunk.
+// find returns the entry that contains the given revision. On a cache miss, it adds an
+// entry that starts at that revision and returns mustRead == true: the caller must then
+// read the chunk.
 func (cs *chunkCache) find(at mvcc.Revision) (r *chunkEntry, mustRead bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -153,8 +154,8 @@ func (cs *chunkCache) clear() {
 	cs.entries = nil
 }
 
-// readChunk reads the event log from revision from on, up to revision current or
-// until the limits are reached.
+// readChunk reads the event log for the revisions [from, current]. It stops early when it
+// reaches the limits.
 func readChunk(db *pebble.DB, from mvcc.Revision, current int64, limits *Limits) (*chunk, error) {
 	c := &chunk{from: from, next: mvcc.Revision{Main: current + 1}}
 	c.cacheRoom.Store(chunkCacheBytes)

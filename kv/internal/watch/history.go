@@ -42,8 +42,8 @@ type result struct {
 	revisions, bytes, scanned int
 }
 
-// full reports whether a limit is reached, so that the result must end with the
-// current revision.
+// full reports whether r has reached a size or work limit, so that no further revision
+// may be added.
 func (r *result) full() bool {
 	return r.revisions >= r.limits.Revisions || r.bytes >= r.limits.Bytes || r.scanned >= r.limits.Events
 }
@@ -55,8 +55,8 @@ func (r *result) add(e *event) {
 	r.events, r.bytes = append(r.events, e), r.bytes+e.size()
 }
 
-// readHistory searches for the events that w has missed, in the commits of the task
-// or on disk.
+// readHistory returns the next events that w has missed. It searches t.commits, or the
+// disk if t.commits is nil.
 func (h *Hub) readHistory(w *watcher, t task) (result, error) {
 	db, err := h.acquire()
 	if err != nil {
@@ -180,7 +180,7 @@ func (r *historyReader) readKey() (err error) {
 	return it.Error()
 }
 
-// addChunk adds the events of c that the watch selects, starting at revision from.
+// addChunk adds the events of c that the watch selects, starting at the given revision.
 // more is false once the result is complete.
 func (r *historyReader) addChunk(c *chunk, from mvcc.Revision) (more bool, err error) {
 	n := c.indexOf(from)
@@ -209,8 +209,8 @@ func (r *historyReader) addChunk(c *chunk, from mvcc.Revision) (more bool, err e
 // search continues with the next chunk.
 func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	r.scanned += len(c.events) - n
-	// The result can end here only if the next revision is neither the one that the
-	// result started in nor one of which it already has events.
+	// End the result only at a revision boundary, and only after it covers at least one
+	// revision.
 	if k := len(r.events); !r.full() || c.next.Main <= r.from.Main || k > 0 && r.events[k-1].Main == c.next.Main || c.next.Main > r.through {
 		return true
 	}
@@ -270,10 +270,9 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 	return found, nil
 }
 
-// withPrevious calls emit for each event, with the previous version of its key
-// before that revision. Like etcd, it leaves out previous versions that are
-// compacted. If previous versions make the batch too large, it removes the
-// remaining events from r.
+// withPrevious calls emit for each event in r, with PrevKv set. As in etcd, PrevKv is
+// omitted if it was compacted. If the previous values make the batch too large,
+// withPrevious stops and removes the remaining events from r.
 func (h *Hub) withPrevious(r *result, emit func(*mvccpb.Event)) error {
 	db, err := h.acquire()
 	if err != nil {
@@ -309,8 +308,8 @@ func (h *Hub) withPrevious(r *result, emit func(*mvccpb.Event)) error {
 	return err
 }
 
-// loadPrevious sets withPrev. If there is no previous version, it is the plain
-// event.
+// loadPrevious reads the previous version of e's key, and caches the event with PrevKv in
+// e.withPrev. PrevKv is nil if the key did not exist before.
 func (e *event) loadPrevious(r *mvcc.Reader) error {
 	ev := e.message()
 	if e.Deleted() || e.Create != e.Main {

@@ -12,11 +12,11 @@ import (
 
 // Hub delivers committed changes to the watches that select them.
 //
-// Apply only appends its changes to a queue, which has its own, briefly held, lock.
-// The queue is then dispatched: its events move to the tail, their revisions are
-// added to the watches that select them, and the groups of these watches are woken.
-// This is done by whichever comes first: a group that is polled, the hub's
-// goroutine, or Apply itself if there are few watches and the lock is free.
+// Apply only appends its changes to a queue, which has its own, briefly held, lock. The
+// queue is then dispatched: its events move to an in-memory buffer of recent changes (the
+// tail), their revisions are added to the watches that select them, and the groups of
+// these watches are woken. This is done by whichever comes first: a group that is polled,
+// the hub's goroutine, or Apply itself if there are few watches and the lock is free.
 //
 // Each event is delivered exactly once because of watcher.next: only events at or
 // above this revision are delivered, and next then moves past them. So it does not
@@ -57,10 +57,10 @@ func NewHub(acquire func() (Database, error)) *Hub {
 	}
 }
 
-// Publish queues the changes of one Apply call for the watches, after readers can
-// see them. all is false if changes is incomplete, because some were written in
-// partial batches; watches then read the event log. Without watches it only takes
-// one uncontended lock.
+// Publish queues the changes of one Apply call for the watches, after readers can see the
+// changes. current is the store's new revision. all == false means that the list is
+// incomplete, and watches must read the event log instead. If there are no watches,
+// Publish only takes one uncontended lock.
 func (h *Hub) Publish(changes []mvcc.Change, all bool, current int64) {
 	if h.queue.put(changes, all, current, h.Limits.Queue) && !h.tryDispatch() {
 		select {
@@ -70,9 +70,9 @@ func (h *Hub) Publish(changes []mvcc.Change, all bool, current int64) {
 	}
 }
 
-// tryDispatch dispatches the queue from Apply, if the lock is free and there are
-// few watches. Events are then on their way before the writers get their responses,
-// without waking another goroutine.
+// tryDispatch passes the queued changes to the watches on Apply's goroutine, if the lock
+// is free and there are few watches, and reports whether it did. This saves waking
+// another goroutine, and gets events under way before the writers have their responses.
 func (h *Hub) tryDispatch() bool {
 	if !h.mu.TryLock() {
 		return false
@@ -85,8 +85,8 @@ func (h *Hub) tryDispatch() bool {
 	return true
 }
 
-// Reset prepares for a new database at revision current. Every watch reads what it
-// has missed from disk.
+// Reset tells the hub that the database was replaced. current is the new database's
+// revision. Every watch then reads its missed events from disk.
 func (h *Hub) Reset(current int64) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -97,8 +97,8 @@ func (h *Hub) Reset(current int64) {
 	h.markAllBehind()
 }
 
-// markAllBehind makes every watch look for undelivered events in memory or on disk,
-// because its list of due revisions is incomplete.
+// markAllBehind discards each watch's list of undelivered revisions, and makes the watch
+// search the history instead. It is called when these lists may be incomplete.
 func (h *Hub) markAllBehind() {
 	for g := range h.groups {
 		for _, w := range g.byID {
@@ -109,8 +109,8 @@ func (h *Hub) markAllBehind() {
 	}
 }
 
-// dispatch moves the queued changes to the tail and adds their revisions to the
-// watches that select them.
+// dispatch moves the queued changes to h.tail, the buffer of recent changes, and tells
+// each matching watch which revisions it has to deliver.
 func (h *Hub) dispatch() {
 	commits, last, overflowed := h.queue.take()
 	if overflowed {
@@ -275,8 +275,8 @@ type Stats struct {
 	Behind  int // watches with undelivered events
 }
 
-// Stats returns the current numbers. It visits every watch, so it is meant for
-// metrics and not for every request.
+// Stats returns the current numbers of groups and watches. It visits every watch, so it
+// is meant for metrics and not for every request.
 func (h *Hub) Stats() Stats {
 	h.mu.Lock()
 	defer h.unlock()

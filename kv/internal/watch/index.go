@@ -94,8 +94,8 @@ func compareSpans(a, b mvcc.Span) int {
 	return 0
 }
 
-// endsBefore reports whether a span that ends at a ends before one that ends at b. nil
-// stands for no end.
+// endsBefore reports whether a < b for two upper bounds of spans, where nil means
+// unbounded.
 func endsBefore(a, b []byte) bool { return a != nil && (b == nil || bytes.Compare(a, b) < 0) }
 
 // rangeNode is a node of an interval tree, stored as a treap: a binary search tree
@@ -197,8 +197,8 @@ func (n *rangeNode) join(m *rangeNode) *rangeNode {
 	}
 }
 
-// containing yields the sets of all spans that contain key. It returns false if
-// yield did.
+// containing yields the watchSet of each span that contains key. It stops and returns
+// false as soon as yield returns false.
 func (n *rangeNode) containing(key []byte, yield func(*watchSet) bool) bool {
 	if n == nil || n.maxEnd != nil && bytes.Compare(key, n.maxEnd) >= 0 {
 		return true

@@ -17,9 +17,10 @@ type commitQueue struct {
 	overflowed bool  // commits were dropped because the queue was full
 }
 
-// put adds a copy of the changes of one Apply call, and reports whether there is anything
-// to dispatch. If the queue holds more than limit bytes, or changes is incomplete, it
-// drops all commits, and the watches read the event log.
+// put queues a copy of the changes of one Apply call, and reports whether there is
+// anything to dispatch. current is the store's new revision. If the list is incomplete
+// (all == false) or the queue exceeds limit bytes, put empties the queue, and watches
+// must read the event log instead.
 func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -35,7 +36,8 @@ func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit 
 	return true
 }
 
-// take returns the queued commits and empties the queue.
+// take empties the queue, and returns its commits and the store's revision. overflowed
+// reports whether commits were dropped since the last call.
 func (q *commitQueue) take() (commits []*commit, revision int64, overflowed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -17,8 +17,8 @@ type commit struct {
 	bytes  int     // approximate memory use
 }
 
-// event is one change of a key. The messages that are made of it are cached, so
-// that all watches share them.
+// event is one change of a key. Its protobuf messages are cached, so that all watches
+// share them.
 type event struct {
 	mvcc.Change
 	plain    atomic.Pointer[mvccpb.Event]

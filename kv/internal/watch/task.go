@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// task says where to find the next events of one watch. It has either events, or
-// the revision from which to search for them.
+// task says where to find the next events of one watch. It holds either the events
+// themselves, or the revision at which a search must start.
 type task struct {
 	events       []*event  // undelivered events, in memory
 	dueRevisions int       // number of due revisions that events covers
@@ -17,9 +17,10 @@ type task struct {
 	through      int64     // last revision covered by events or commits
 }
 
-// take removes the next watch with undelivered events from g.ready and returns its
-// task. It appends the watch to ws, and with it the following ones that receive the
-// same events. It appends nothing if no watch has undelivered events.
+// take removes the next watch with undelivered events from g.ready, appends it to ws, and
+// returns the task that locates its events. Watches next in line that receive the same
+// events are moved to ws too. If no watch has undelivered events, ws is returned
+// unchanged.
 func (h *Hub) take(g *Group, ws []*watcher) ([]*watcher, task, error) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -56,9 +57,9 @@ func (g *Group) next() *watcher {
 	return w
 }
 
-// takeSharing appends the watches at the front of g.ready that will receive the
-// same events as ws[0]. Watches with PrevKV are served one by one, because their
-// revisions may have to be divided.
+// takeSharing appends the watches at the front of g.ready that will receive the same
+// events as ws[0]. Watches with PrevKV are served one by one, because previous values can
+// make a revision too large for one batch.
 func (h *Hub) takeSharing(g *Group, ws []*watcher) []*watcher {
 	w := ws[0]
 	for len(g.ready) > 0 && len(ws) < h.Limits.Shared {
@@ -114,10 +115,10 @@ func (h *Hub) dueTask(w *watcher) task {
 	return t
 }
 
-// delivered records that the watches have received everything up to revision
-// through, and reports whether their group has more to do. That includes changes
-// committed since take: the queue is not dispatched while a revision is delivered
-// in parts (see partialWatch).
+// delivered records that the watches in ws have received all revisions <= through, and
+// reports whether g has more events to deliver. It also dispatches newly committed
+// changes, which stay queued while a large revision is delivered in parts (see
+// partialWatch).
 func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -175,7 +176,7 @@ type partialWatch struct {
 	next mvcc.Revision // of the first event that is not delivered
 }
 
-// task returns the task that continues the divided revision.
+// task returns the task that reads the rest of the partly delivered revision.
 func (c partialWatch) task() task { return task{from: c.next.Main, fromSub: c.next.Sub} }
 
 // splitBefore removes the events from the n-th on. The next batch will start with
@@ -192,9 +193,8 @@ func (r *result) partial() bool {
 	return n > 0 && r.events[n-1].Main == r.splitAt.Main
 }
 
-// deliveredPart records that w has received everything up to revision through, and
-// a part of the next revision. Later events are found again by a search, so the
-// list of due revisions is cleared.
+// deliveredPart records that w has received all revisions <= through, and part of the
+// next revision. It clears w.due, because w will search the history for all later events.
 func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.mu.Lock()
 	defer h.unlock()

@@ -25,8 +25,8 @@ func changeAuth[Resp response](ctx context.Context, s *authService, r proto.Mess
 	return write[Resp](ctx, s.Server, r, kv.EncodeAuth)
 }
 
-// readAuth returns the current users and roles, and the caller. It uses a read
-// index, where etcd proposes an entry.
+// readAuth returns the current users and roles, and the caller. It uses a read index,
+// whereas etcd proposes an entry.
 func (s *authService) readAuth(ctx context.Context) (*kv.Auth, kv.Caller, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
@@ -62,9 +62,9 @@ func (s *authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (
 	return &pb.AuthStatusResponse{Header: s.header(), Enabled: auth.Enabled(), AuthRevision: auth.Revision()}, nil
 }
 
-// Authenticate implements etcd's Auth.Authenticate. It checks the password before
-// the proposal, because that takes long. If users or roles change in the meantime,
-// it starts again.
+// Authenticate implements etcd's Auth.Authenticate. It checks the password before the
+// proposal, because bcrypt is slow. If users or roles change in the meantime, it starts
+// again.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	if err := s.readIndex(ctx); err != nil {
 		return nil, s.toGRPC(err)

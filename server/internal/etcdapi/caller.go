@@ -122,11 +122,11 @@ func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {
 	return v[1], true
 }
 
-// AdmitHTTP returns an error if the sender of a plain HTTP request may not change
-// the cluster. While authentication is enabled only root may, identified by name and
-// password (Basic), a token, or the client certificate. A browser also adds passwords
-// and certificates to requests of foreign pages, so the HTTP server has to refuse
-// these before. The errors are etcd's.
+// AdmitHTTP returns an error if the sender of a plain HTTP request may not change the
+// cluster. While authentication is enabled only root may, identified by name and password
+// (Basic), a token, or the client certificate. The caller must already have refused
+// cross-origin requests, because browsers attach passwords and certificates to those too.
+// The errors are etcd's.
 func (s *Server) AdmitHTTP(r *http.Request) error {
 	ctx := r.Context()
 	auth, err := s.latestAuth(ctx)

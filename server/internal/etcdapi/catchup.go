@@ -22,12 +22,12 @@ const (
 	latest               // the member has applied everything that was committed before the request
 )
 
-// isEmpty reports whether a node has no state of a cluster yet: it is in none, or
-// has not received anything since it was added.
+// isEmpty reports whether a node has no state of a cluster yet: it has not joined a
+// cluster, or has not received anything since it was added.
 func isEmpty(st *cluster.Status) bool { return st.ClusterID.IsZero() || st.Applied == 0 }
 
-// catchUp waits until the state of this member is as recent as required. The error
-// is one of the node.
+// catchUp waits until the state of this member is as recent as required. It returns the
+// node's errors without converting them to gRPC errors.
 func (s *Server) catchUp(ctx context.Context, required freshness) error {
 	if required == anyState || required == sinceJoin && !s.startedEmpty || required < latest && s.caughtUp.Load() {
 		return nil
@@ -39,8 +39,8 @@ func (s *Server) catchUp(ctx context.Context, required freshness) error {
 	return err
 }
 
-// latestAuth returns the users and roles as of the request or later. A node that is
-// in no cluster has none.
+// latestAuth returns the users and roles by a linearizable read. The result is empty on a
+// node that has not joined a cluster.
 func (s *Server) latestAuth(ctx context.Context) (*kv.Auth, error) {
 	if err := s.catchUp(ctx, latest); err != nil && !errors.Is(err, muster.ErrNotMember) {
 		return nil, s.toGRPC(err)

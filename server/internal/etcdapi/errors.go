@@ -50,7 +50,8 @@ func (s *Server) toGRPC(err error) error {
 	case is(context.DeadlineExceeded), is(context.Canceled):
 		return rpctypes.ErrGRPCTimeout
 	}
-	// errors.As also finds a wrapped status. Its text is the one that clients know.
+	// errors.As also finds a wrapped status. Clients expect the text of that status, without
+	// the wrapping.
 	var withStatus interface{ GRPCStatus() *status.Status }
 	if !errors.As(err, &withStatus) {
 		return status.Error(codes.Unknown, "muster: "+err.Error())
@@ -62,8 +63,8 @@ func (s *Server) toGRPC(err error) error {
 	return st.Err()
 }
 
-// notMember returns the error of a node that is in no cluster yet. It contains
-// the first reason for which the node waits.
+// notMember returns the error of a node that is in no cluster yet. The message says what
+// the node is waiting for.
 func (s *Server) notMember() error {
 	why := "it is still forming or joining; `muster why` says what it waits for"
 	if rs := s.cfg.Node.Why(); len(rs) > 0 {
@@ -72,8 +73,8 @@ func (s *Server) notMember() error {
 	return status.Error(codes.Unavailable, "muster: this node is in no cluster yet: "+why)
 }
 
-// refusals has etcd's errors for the codes with which a node refuses a
-// membership change. For all other codes the client gets muster's text.
+// refusals maps muster's codes for a refused membership change to etcd's errors. For
+// other codes the client gets muster's own message.
 var refusals = map[string]error{
 	"peer_addr_taken":    rpctypes.ErrGRPCPeerURLExist,
 	"id_taken":           rpctypes.ErrGRPCMemberExist,

@@ -71,7 +71,9 @@ func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 	}
 }
 
-// keepAliveAtOnce renews a lease and responds, if no other member has to be asked.
+// keepAliveAtOnce is the fast path of a keep-alive: it renews the lease and sends the
+// response without contacting another member. If that is not possible, it returns false,
+// nil, and the caller must use keepAlive.
 func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done bool, err error) {
 	header := s.header()
 	if s.mayRenew(stream.Context(), id) != nil {

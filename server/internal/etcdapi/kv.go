@@ -67,9 +67,9 @@ func allOps(t *pb.TxnRequest, ok func(*pb.RequestOp) bool) bool {
 	return !slices.ContainsFunc(t.GetSuccess(), not) && !slices.ContainsFunc(t.GetFailure(), not)
 }
 
-// Compact implements etcd's KV.Compact. A physical compaction returns when this
-// member has deleted the compacted revisions, even if they were compacted by an
-// earlier request. The request timeout does not apply to that.
+// Compact implements etcd's KV.Compact. A physical compaction returns when this member
+// has deleted the compacted revisions, even if they were compacted by an earlier request.
+// The request timeout does not apply to this wait.
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	resp, err := write[*pb.CompactionResponse](ctx, s.Server, r, kv.EncodeCompaction)
 	if r.Physical && (err == nil || errors.Is(err, kv.ErrCompacted)) {

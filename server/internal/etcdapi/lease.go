@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// Leases renews leases and knows how long they have left. Only the leader counts
-// that, so it is not part of the [Store]. Errors are those of the [Node] or of the
-// context.
+// Leases renews leases and knows how long they have left. Only the leader tracks the
+// remaining time, so the [Store] can't provide it. Errors are those of the [Node] or of
+// the context.
 type Leases interface {
 	// Renew renews leases. It returns the TTL of each in seconds, or 0 if there is
 	// no such lease.
@@ -31,8 +31,8 @@ type leaseService struct {
 	*Server
 }
 
-// LeaseGrant implements etcd's Lease.LeaseGrant. It chooses the random ID and the
-// minimum TTL, because the state machine must be deterministic.
+// LeaseGrant implements etcd's Lease.LeaseGrant. It picks any random ID and enforces the
+// minimum TTL before proposing, because the state machine must be deterministic.
 func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	grant := &pb.LeaseGrantRequest{ID: r.GetID(), TTL: max(r.GetTTL(), s.cfg.MinLeaseTTL)}
 	for grant.ID == 0 {
@@ -101,8 +101,8 @@ func (s *Server) mayReadLeases(ctx context.Context, leases ...int64) error {
 	return s.mayUseLeases(ctx, (*kv.Auth).MayRead, leases...)
 }
 
-// mayUseLeases checks the permission for each key of the leases. An unknown caller
-// is refused even if there are no keys.
+// mayUseLeases runs the given permission check on each key attached to the leases. While
+// authentication is enabled, an anonymous caller is refused even if there are no keys.
 func (s *Server) mayUseLeases(ctx context.Context, may func(a *kv.Auth, c kv.Caller, key, end []byte) error, leases ...int64) error {
 	c, err := s.caller(ctx)
 	if err != nil {

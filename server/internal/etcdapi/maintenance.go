@@ -19,8 +19,8 @@ type maintenanceService struct {
 	*Server
 }
 
-// Status implements etcd's Maintenance.Status. If the member knows no leader,
-// Errors contains the reasons for which it waits.
+// Status implements etcd's Maintenance.Status. If the member knows no leader, Errors says
+// what the member is waiting for.
 func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	st := s.cfg.Node.Status()
 	total, used := s.cfg.Size()
@@ -52,8 +52,8 @@ func (s *maintenanceService) Status(context.Context, *pb.StatusRequest) (*pb.Sta
 	return resp, nil
 }
 
-// Alarm implements etcd's Maintenance.Alarm. Health probes list the alarms often,
-// so this uses a read index, where etcd proposes an entry.
+// Alarm implements etcd's Maintenance.Alarm. Health probes list the alarms often, so this
+// uses a read index, whereas etcd proposes an entry.
 func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.GetAction() != pb.AlarmRequest_GET {
 		return write[*pb.AlarmResponse](ctx, s.Server, r, kv.EncodeAlarm)
@@ -70,9 +70,9 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 	return resp, nil
 }
 
-// Defragment implements etcd's Maintenance.Defragment. The store frees space in the
-// background. But if a quota is exceeded, operators expect that there is room when
-// Defragment returns.
+// Defragment implements etcd's Maintenance.Defragment. Normally it has nothing to do,
+// because the store frees space in the background. If the quota is exceeded, it reclaims
+// space before it returns, as operators expect.
 func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	if s.cfg.Quota != nil {
 		if err := s.cfg.Quota.Reclaim(ctx); err != nil {

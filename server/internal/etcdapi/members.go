@@ -57,8 +57,8 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 	return &pb.MemberAddResponse{Header: s.headerWithoutRevision(), Member: added, Members: all}, nil
 }
 
-// MemberRemove implements etcd's Cluster.MemberRemove, for members and for
-// announcements of members.
+// MemberRemove implements etcd's Cluster.MemberRemove, also for members that were added
+// and have not started.
 func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
@@ -71,8 +71,8 @@ func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveReq
 	return &pb.MemberRemoveResponse{Header: s.headerWithoutRevision(), Members: left}, nil
 }
 
-// MemberUpdate implements etcd's Cluster.MemberUpdate. For an announced member it
-// changes the peer URLs. For a running member it records the address to which the
+// MemberUpdate implements etcd's Cluster.MemberUpdate. For a member that has not started,
+// it changes the peer URLs. For a running member it records the address to which the
 // member will move. The member itself reports its address when it runs there.
 func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	urls, err := parsePeerURLs(r.PeerURLs)
@@ -124,7 +124,8 @@ func (s *Server) knownAs(id uint64) uint64 {
 	return id
 }
 
-// members returns the members and the announced members, sorted by ID.
+// members returns all members, sorted by ID, including those that were added and have not
+// started.
 func (s *Server) members() []*pb.Member {
 	st := s.cfg.Node.Status()
 	out := make([]*pb.Member, 0, len(st.Members)+len(st.Announced))

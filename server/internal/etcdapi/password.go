@@ -16,8 +16,8 @@ import (
 )
 
 // maxPasswordWaits is the number of requests that may wait for each slot of
-// passwordLimit. At a tenth of a second per password, about as many finish within
-// the request timeout.
+// passwordLimit. At a tenth of a second per password, a queue of this length drains
+// roughly within the request timeout.
 const maxPasswordWaits = 64
 
 // passwordLimit limits how many passwords are hashed at the same time. Hashing is
@@ -74,8 +74,8 @@ func (s *Server) checkPassword(ctx context.Context, auth *kv.Auth, name, passwor
 	return nil
 }
 
-// hashPassword returns the hash that is stored for a new password. The caller must
-// be allowed to set passwords. An error can be returned to the client.
+// hashPassword returns the hash that is stored for a new password. The caller must be
+// allowed to set passwords. Errors are ready to be sent to the client.
 func (s *authService) hashPassword(ctx context.Context, password string) (string, error) {
 	if _, err := s.readAuthAsRoot(ctx); err != nil { // the state machine checks this again
 		return "", err

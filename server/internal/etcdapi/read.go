@@ -8,10 +8,10 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// read checks with mayRead that the caller may read, and calls do. Unless the read is
-// serializable, it first waits for a read index. do gets the users and roles that were
-// checked. If they change before do returns, read returns an error, because the caller
-// may have lost the permission to see the result. All errors are those of etcd.
+// read runs the callback do() if mayRead permits the caller to read. Unless serializable
+// is true, it first waits for a read index. The callback gets the users and roles that
+// mayRead saw. If users or roles change before the callback returns, read fails, because
+// the caller may have lost its permission. All errors are etcd's gRPC errors.
 func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.Auth, kv.Caller) error, do func(checked *kv.Auth) error) error {
 	if !serializable {
 		if err := s.readIndex(ctx); err != nil {
@@ -40,14 +40,14 @@ func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.A
 	return nil
 }
 
-// permissionsChanged reports whether a permission that was granted by checked may
-// be missing now.
+// permissionsChanged reports whether a permission check may be out of date. checked is
+// the auth state that the check used, and now is the current state.
 func permissionsChanged(checked, now *kv.Auth) bool {
 	return now.Enabled() && (!checked.Enabled() || checked.Revision() != now.Revision())
 }
 
-// readIndex waits until reads of the store are linearizable. It returns an error of
-// the node.
+// readIndex waits until reads of the store are linearizable. It returns the node's errors
+// without converting them to gRPC errors.
 func (s *Server) readIndex(ctx context.Context) error {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()

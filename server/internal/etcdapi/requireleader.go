@@ -30,9 +30,9 @@ func (s *Server) requireLeaderUnary(ctx context.Context, req any, _ *grpc.UnaryS
 }
 
 // requireLeaderStream is like requireLeaderUnary, and also ends the stream when the
-// leader is lost later. A member that was just started first waits for a leader:
-// etcd's client ends a watch when it hears that there is none, and Kubernetes would
-// then list all objects again.
+// leader is lost later. A member that was just started first waits for a leader: etcd's
+// client ends a watch on a "no leader" error, and Kubernetes would then list all objects
+// again.
 func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !requiresLeader(stream.Context()) {
 		return next(srv, stream)

@@ -108,8 +108,9 @@ type Config struct {
 	// since it was started. Streams of clients that require a leader wait for it.
 	// Optional.
 	Ready func(context.Context) error
-	// ElectionTimeout is that of the cluster. After three of them without a leader,
-	// streams of clients that require one end. The default is 1 s.
+	// ElectionTimeout is the cluster's election timeout. Streams opened with
+	// clientv3.WithRequireLeader end after three election timeouts without a leader. The
+	// default is 1 s.
 	ElectionTimeout time.Duration
 	Auth            Authentication
 	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].

@@ -42,7 +42,7 @@ func NewTokens(ttl time.Duration) *Tokens {
 	return &Tokens{ttl: ttl, byText: map[string]token{}}
 }
 
-// Grant implements kv.Tokens.
+// Grant stores text as a valid token of user.
 func (t *Tokens) Grant(text, user string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,21 +55,21 @@ func (t *Tokens) Grant(text, user string) {
 	maps.DeleteFunc(t.byText, func(_ string, tok token) bool { return now.After(tok.expires) })
 }
 
-// Forget implements kv.Tokens.
+// Forget invalidates all tokens of user.
 func (t *Tokens) Forget(user string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.byText, func(_ string, tok token) bool { return tok.user == user })
 }
 
-// ForgetAll implements kv.Tokens.
+// ForgetAll invalidates all tokens.
 func (t *Tokens) ForgetAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	clear(t.byText)
 }
 
-// user returns the user of a token, and extends its lifetime.
+// user returns the user of a token, and extends the token's lifetime.
 func (t *Tokens) user(text string) (string, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

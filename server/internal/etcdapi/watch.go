@@ -33,8 +33,8 @@ const (
 	allWatches = -1
 )
 
-// Watch implements etcd's Watch.Watch: a stream with any number of watches. One
-// goroutine receives the requests, and this one does everything else, so that the
+// Watch implements etcd's Watch.Watch: a stream with any number of watches. One goroutine
+// receives the requests, and the handler's goroutine does everything else, so that the
 // responses are in order.
 func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse]) error {
 	ws := &watchStream{
@@ -74,8 +74,8 @@ type watch struct {
 	idle     bool // no events were sent since the last tick
 }
 
-// receive passes requests to serve. It ends with the stream's context, which gRPC
-// cancels when serve has returned.
+// receive reads requests from the stream and passes them to ws.serve. It ends with the
+// stream's context, which gRPC cancels when ws.serve has returned.
 func (ws *watchStream) receive(ctx context.Context) {
 	for {
 		r, err := ws.stream.Recv()
@@ -157,9 +157,9 @@ func (ws *watchStream) cancel(id int64) error {
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(0), WatchId: id, Canceled: true})
 }
 
-// sendBatch sends the next events, if there are any, and reports whether more are
-// ready. It sends all parts of a revision that comes in parts: clients join them, and
-// would lose other responses in between.
+// sendBatch sends the next events, if there are any, and reports whether more are ready.
+// If a revision is split into fragments, it sends them back to back: a client that is
+// joining fragments would lose any other response sent in between.
 func (ws *watchStream) sendBatch() (more bool, err error) {
 	for partial := true; partial; {
 		var b *kv.WatchBatch
@@ -228,9 +228,9 @@ func (ws *watchStream) endCompacted(b *kv.WatchBatch, h *pb.ResponseHeader) erro
 	return nil
 }
 
-// answerProgress answers a progress request if all watches are up to date. Otherwise
-// it is called again later, while etcd does not answer at all. As in etcd, there is no
-// answer for a stream without watches.
+// answerProgress responds to a progress request if all watches are up to date. Otherwise
+// the request stays pending, unlike in etcd, which drops it. As in etcd, a stream without
+// watches gets no response.
 func (ws *watchStream) answerProgress() error {
 	rev, ok := ws.source.ProgressAll()
 	ws.progress = !ok && ws.source.Len() > 0

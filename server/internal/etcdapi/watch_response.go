@@ -28,9 +28,8 @@ type headerValue struct {
 	revision                  int64
 }
 
-// maxKeptBytes is the maximum size of encodedEvents that are kept for other streams.
-// While they are kept, the memory of the write request that they come from can't be
-// freed.
+// maxKeptBytes is the size of the largest encoded watch response that is cached for other
+// streams. A cached response keeps the memory of the original write request alive.
 const maxKeptBytes = 64 << 10
 
 // encode encodes a response without the watch ID. If the last response that was encoded

@@ -66,8 +66,8 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Shutdown refuses new WebSockets. Open ones tell their clients that the member is
-// stopping when they end. [Gateway.Wait] returns when all have ended.
+// Shutdown refuses new WebSockets. Open WebSockets continue, and their close frames will
+// say that the member is stopping. [Gateway.Wait] returns when all have ended.
 func (g *Gateway) Shutdown() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

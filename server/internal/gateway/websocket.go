@@ -102,8 +102,9 @@ func (g *Gateway) addSocket() bool {
 	return !g.stopping
 }
 
-// closeReason returns what a client is told when its request has ended. invalid is
-// why one of its messages could not be decoded, or nil.
+// closeReason returns the status code and text for a WebSocket's close frame. invalid
+// points to the error from decoding a client's message, or is nil if there was no such
+// error.
 func (g *Gateway) closeReason(invalid *error) (websocket.StatusCode, string) {
 	if invalid != nil {
 		const maxBytes = 123 // RFC 6455, section 5.5

@@ -107,9 +107,9 @@ func (c *Checker) compare(ctx context.Context) ([]cluster.NodeID, error) {
 // stays behind must not prevent the comparison of the others.
 const maxAttempts = 60
 
-// ask returns a member's hash as of the revision of own. It returns nil if the
-// member does not respond, or has compacted up to another revision: such hashes
-// can't be compared.
+// ask returns a member's hash at own.Revision, where own is the local member's hash. ask
+// returns nil if the member does not respond, or has compacted up to another revision:
+// such hashes can't be compared.
 func (c *Checker) ask(ctx context.Context, id cluster.NodeID, own kv.KeysHash) *uint32 {
 	req, err := json.Marshal(request{Revision: own.Revision})
 	if err != nil {

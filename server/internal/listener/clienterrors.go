@@ -27,9 +27,9 @@ func newClientErrors(log *slog.Logger) clientErrors {
 	return clientErrors{log, sometimes(), sometimes(), sometimes()}
 }
 
-// handshakeFailed logs why a TLS handshake failed. Errors of other connections are
-// not logged: a client that connects and sends nothing is usually the probe of a
-// load balancer.
+// handshakeFailed logs why a TLS handshake failed. It ignores connections without TLS,
+// timeouts and disconnects: a client that connects and sends nothing is usually the probe
+// of a load balancer.
 func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 	secure, ok := c.(*tls.Conn)
 	var network net.Error

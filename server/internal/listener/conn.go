@@ -15,9 +15,9 @@ type conn struct {
 	bytes    *ByteCounts
 	maxWrite int // bytes written at a time; 0: any number
 
-	// The client acknowledges the settings that beginsWithGRPC sent. Package http closes
-	// a connection with more acknowledgements than it has sent settings. So Read removes
-	// the first acknowledgement if dropAck is set.
+	// dropAck makes Read drop the client's first HTTP/2 SETTINGS acknowledgement, which
+	// answers the SETTINGS frame of beginsWithGRPC. Package http did not send that frame, and
+	// would close the connection on an unexpected acknowledgement.
 	dropAck   bool
 	frameLeft int // bytes until the next frame begins
 }

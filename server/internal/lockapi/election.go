@@ -60,7 +60,8 @@ func (s *electionService) Resign(ctx context.Context, r *v3electionpb.ResignRequ
 	return &v3electionpb.ResignResponse{Header: e.Header()}, nil
 }
 
-// resume returns the election of the given leader key.
+// resume rebuilds the Election that returned the given leader key, so that the leader can
+// proclaim or resign.
 func (s *electionService) resume(ctx context.Context, leader *v3electionpb.LeaderKey) (*concurrency.Election, error) {
 	if leader == nil {
 		return nil, errNoLeaderKey

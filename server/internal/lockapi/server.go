@@ -18,9 +18,9 @@ type Server struct {
 	onBehalf func(context.Context) context.Context
 }
 
-// New returns a server that sends its requests over conn. The caller closes
-// conn after Close. onBehalf returns a context for requests over conn that have
-// the permissions of the caller of the incoming request.
+// New returns a server that sends its requests over conn. The caller closes conn after
+// Close. onBehalf turns the context of an incoming request into an outgoing context that
+// carries the same user's identity.
 func New(conn grpc.ClientConnInterface, onBehalf func(context.Context) context.Context) *Server {
 	c := clientv3.NewCtxClient(context.Background())
 	c.KV = clientv3.NewKVFromKVClient(pb.NewKVClient(conn), c)

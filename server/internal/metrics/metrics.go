@@ -85,9 +85,9 @@ func (m *Metrics) ReadIndex(took time.Duration, err error) {
 	}
 }
 
-// RoundTrip counts the time between a request to another member and its response.
-// Unlike in etcd, it is measured once for each connection. st is nil if the member's
-// status isn't known yet.
+// RoundTrip records the time between a request to another member and its response. Unlike
+// in etcd, it is measured once for each connection. st is nil if the member's status
+// isn't known yet.
 func (m *Metrics) RoundTrip(st *cluster.Status, to cluster.NodeID, took time.Duration) {
 	m.roundTrip.WithLabelValues(memberLabel(st, to)).Observe(took.Seconds())
 }

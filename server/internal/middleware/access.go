@@ -83,9 +83,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.next.ServeHTTP(w, r)
 }
 
-// fromOtherSite reports whether a request that may change something comes from a
-// page of a web site that p doesn't trust. A WebSocket may change something, though
-// it begins with a GET.
+// fromOtherSite reports whether r is a state-changing request from an origin that p
+// doesn't trust. Opening a WebSocket counts as state-changing, although it uses GET.
 func fromOtherSite(p *http.CrossOriginProtection, r *http.Request) bool {
 	if gateway.IsWebSocket(r) {
 		post := *r

@@ -19,9 +19,9 @@ type Store interface {
 	Alarms() []*pb.AlarmMember
 }
 
-// Quota decides whether the store has room for a request. [Quota.Check] measures the
-// store; in between, the bytes that were written since are added. It implements
-// etcdapi.Quota.
+// Quota decides whether the store has room for a request. It estimates the store's size
+// as the last measurement by [Quota.Check] plus the bytes written since then. It
+// implements etcdapi.Quota.
 type Quota struct {
 	limit   int64 // bytes
 	store   Store
@@ -51,7 +51,7 @@ func (q *Quota) measure() (used int64) {
 	return used
 }
 
-// Admit implements etcdapi.Quota.
+// Admit reports whether the store stays below the quota if it grows by cost bytes.
 func (q *Quota) Admit(cost int64) bool {
 	if q.base.Load()+q.store.Written()+cost < q.limit {
 		return true
@@ -60,10 +60,10 @@ func (q *Quota) Admit(cost int64) bool {
 	return false
 }
 
-// Limit implements etcdapi.Quota.
+// Limit returns the quota in bytes.
 func (q *Quota) Limit() int64 { return q.limit }
 
-// Reclaim implements etcdapi.Quota.
+// Reclaim frees the space of compacted history if the store is low on space.
 func (q *Quota) Reclaim(ctx context.Context) error {
 	if !q.lowOnSpace(q.measure()) {
 		return nil
