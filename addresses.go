@@ -76,7 +76,8 @@ func (d plainDiscovery) Find(ctx context.Context, self string, report func([]str
 	})
 }
 
-// addressFaults calls fault for each invalid address. c must contain them as they were configured.
+// addressFaults calls fault for each invalid address in c. Call it before the addresses are
+// normalised by withPlainAddresses.
 func (c Config) addressFaults(fault func(string, ...any)) {
 	seen := map[string]bool{}
 	for _, s := range address.List(strings.Join(c.Seeds, ",")) {
@@ -105,7 +106,8 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 	}
 }
 
-// checkPeer checks a peer address. If it has a scheme, that must agree with PeerTLS.
+// checkPeer is like checkAddr for a peer address. It also calls fault if the scheme of s,
+// http or https, contradicts c.PeerTLS.
 func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable bool) {
 	secure := c.PeerTLS.Auto || c.PeerTLS.files()
 	switch a := checkAddr(fault, what, s, reachable); {
@@ -116,8 +118,9 @@ func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable 
 	}
 }
 
-// checkAddr parses an address, and calls fault if it is invalid. If reachable is set,
-// others must be able to connect to it.
+// checkAddr parses the address s and calls fault if s is invalid. The parameter what names
+// the setting in the message. If reachable is true, an unspecified host and port 0 are
+// invalid too.
 func checkAddr(fault func(string, ...any), what, s string, reachable bool) address.Address {
 	a, err := address.Parse(s)
 	switch {

@@ -31,10 +31,10 @@ type Config struct {
 	Cluster string
 
 	// PinFile is a file outside DataDir, preferably on another disk, that stores the ID of
-	// this node's cluster. If the node loses its data directory, it founds no other cluster
-	// and joins only that one, until somebody deletes the file. So the same seeds can't found
-	// a second cluster, even if the disks of all founders are lost. The directory of the file
-	// must exist. Default: none.
+	// this node's cluster. If the node loses its data directory, it can only rejoin the
+	// recorded cluster, until somebody deletes the file. This prevents a second cluster from
+	// being founded even if all members lose their disks. The directory of the file must
+	// exist. Default: none.
 	PinFile string
 
 	// PeerListen is the address on which the node listens for other members, as host:port.
@@ -46,9 +46,9 @@ type Config struct {
 	// PeerAdvertise is the address at which other members reach this node. Default: the first
 	// address of PeerListen.
 	PeerAdvertise string
-	// ClientAdvertise is the address for clients, which other members pass on to theirs. It is
-	// host:port, https://host:port for TLS, or unix:// or unixs:// and the path of a socket.
-	// Several are separated by commas. Default: none.
+	// ClientAdvertise is the address at which clients reach this node, as published in the
+	// member list. It is host:port, https://host:port for TLS, or unix:// or unixs:// and the
+	// path of a socket. Several are separated by commas. Default: none.
 	ClientAdvertise string
 	// Zone is the name of the failure domain in which the node runs.
 	Zone string
@@ -58,19 +58,20 @@ type Config struct {
 	// join it. With JoinOnly or Expect, the node only asks these addresses for a cluster, and
 	// the lists may differ.
 	Seeds []string
-	// Expect is the number of nodes, including this one, that found the cluster together, if
-	// they are not a fixed list. The founders are that many nodes that find each other through
-	// Seeds or Discovery, expect the same number, and can all reach each other. Other nodes
-	// join the cluster. It is 2 to 32, or 0 if the seeds found the cluster.
+	// Expect is the number of nodes, including this one, that create the cluster together when
+	// there is no fixed list of initial members. These nodes must discover each other through
+	// Seeds or Discovery, have the same Expect, and all reach each other. Any further nodes
+	// join the cluster. Valid values are 2 to 32, or 0 if Seeds lists the initial members.
 	//
-	// If 2·Expect or more nodes are there, they don't found a cluster, because there could be
-	// two. So Expect should be more than half of all nodes that are ever started before the
-	// cluster exists. An odd number is best: an even one survives no more failures than one
-	// node less.
+	// If 2·Expect or more nodes are discovered, no cluster is created, because two separate
+	// clusters could form. So Expect should be more than half of all nodes that are started
+	// before the cluster exists. An odd number is best: four voters survive no more failures
+	// than three.
 	Expect int
-	// Discovery finds more addresses to ask. They may be incomplete, outdated, or this node's
-	// own. It requires Expect, JoinOnly or Single, because with Seeds alone the founders are
-	// exactly that list. A provider must not be shared between nodes.
+	// Discovery lists providers of peer addresses to contact in addition to Seeds. The
+	// addresses may be incomplete or outdated, and may include this node. Discovery requires
+	// Expect, JoinOnly or Single, because otherwise Seeds is the exact list of initial
+	// members. A provider must not be shared between nodes.
 	Discovery []discovery.Provider
 	// Single founds a cluster of one node at once. Other nodes can join it.
 	Single bool
@@ -79,7 +80,8 @@ type Config struct {
 
 	// HeartbeatInterval is the time between two heartbeats of the leader. Default 100 ms.
 	HeartbeatInterval time.Duration
-	// ElectionTimeout is at least five heartbeats. Default: ten heartbeats.
+	// ElectionTimeout is Raft's election timeout. It must be at least five heartbeat
+	// intervals. Default: ten heartbeat intervals.
 	ElectionTimeout time.Duration
 
 	// Policy is the policy of the cluster while this node leads. Settings that were changed
@@ -93,8 +95,8 @@ type Config struct {
 	SnapshotSendBytesPerSecond int64
 	// MaxCommandBytes is the maximum size of a command. Default 4 MiB; at most 32 MiB.
 	MaxCommandBytes int
-	// MaxPendingBytes is the maximum size of the commands that wait at this member. Above it,
-	// callers get ErrOverloaded. Default 256 MiB.
+	// MaxPendingBytes limits the total size of this member's pending proposals. Above the
+	// limit, callers get ErrOverloaded. Default 256 MiB.
 	MaxPendingBytes int64
 
 	// PeerTLS configures TLS between members. Either all members use it, or none.
@@ -109,23 +111,24 @@ type Config struct {
 	// should be random. It is never sent or logged; nodes only prove that they have it. To
 	// protect the traffic itself, use PeerTLS.
 	//
-	// The token may have several lines. The node proves the first and accepts each, so that a
-	// token can be replaced on one member after the other.
+	// JoinToken may hold several tokens, one per line. The node authenticates with the first
+	// token and accepts any of them from peers, so that a token can be rotated one member at a
+	// time.
 	JoinToken string
 
-	// Answer answers a question that another member asks with [Node.Ask]. It may be called
-	// before Start returns, and by several goroutines at once, up to 64 for each member. ctx
-	// ends when nobody waits for the answer any more, or when the node closes; Close waits for
-	// all calls. Answer may keep the question. The other member gets an error as an
-	// [*AnswerError] with its text, or as ErrRefused if it wraps that. Answers have the same
-	// maximum size as questions. Default: all questions are refused.
+	// Answer handles a request (a question) that a member sends with [Node.Ask]. Answer may be
+	// called before Start returns, and concurrently, with up to 64 calls per sender. ctx ends
+	// when the sender stops waiting or this node closes; Close waits for all calls. Answer may
+	// retain the question slice. If Answer's error wraps ErrRefused, the sender gets
+	// ErrRefused; any other error arrives as an [*AnswerError] with the same text. Answers
+	// have the same maximum size as questions. Default: all questions are refused.
 	//
-	// Members may run different releases. So a question should begin with its kind, and Answer
-	// should refuse kinds that it doesn't know.
+	// Members may run different releases. So a question should begin with a type tag, and
+	// Answer should refuse unknown types.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
 
-	// Network connects members. Default: TCP. Package mustertest has one in memory that can be
-	// partitioned.
+	// Network connects members. Default: TCP. Package mustertest has an in-memory network that
+	// can be partitioned.
 	Network Network
 
 	// Logger gets one line for each event on which an operator may want to act. Default: none.
@@ -133,9 +136,9 @@ type Config struct {
 	// OnLogSync is called with the duration of each sync of the log. All writes wait for it, so
 	// it must return at once.
 	OnLogSync func(time.Duration)
-	// OnRoundTrip is called with the time in which another member responded to this node's
-	// first message on a new connection. That happens at least every five seconds, with the
-	// members in turn. It must return at once.
+	// OnRoundTrip is called with the round-trip time of the first message on each new
+	// connection to another member. The node makes such a connection at least every five
+	// seconds, to each member in turn. OnRoundTrip must not block.
 	OnRoundTrip func(to cluster.NodeID, took time.Duration)
 	// OnEvent is called for each event, in order, by one goroutine. It must return soon.
 	OnEvent func(event.Event)
@@ -180,8 +183,8 @@ func (c Config) withDefaults() Config {
 }
 
 // Validate returns an [ErrConfig] that lists all faults of the configuration, or nil. It
-// requires a way to found or join a cluster, such as Seeds or Single. Start requires that only
-// if the data directory doesn't belong to a member yet.
+// requires a way to found or join a cluster, such as Seeds or Single. Start is less strict:
+// it needs no such setting if the data directory already belongs to a member.
 func (c Config) Validate() error {
 	faults := c.faults()
 	if c.withPlainAddresses().noStartMode() {

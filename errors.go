@@ -85,10 +85,11 @@ var (
 // AnswerError is the error that another member's [Config.Answer] returned.
 type AnswerError = node.AnswerError
 
-// RefusedError is an [ErrRefused] with the code of the rule that was the reason.
+// RefusedError is an [ErrRefused] with a code that says why the request was refused.
 type RefusedError = node.RefusedError
 
-// classify makes an error of an internal package an ErrData, ErrDisk or ErrConfig if it is one.
+// classify wraps an error from an internal package in the matching public error: ErrData,
+// ErrDisk or ErrConfig. It returns other errors unchanged.
 func classify(err error) error {
 	is := func(targets ...error) bool {
 		for _, target := range targets {

@@ -40,10 +40,11 @@ func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node.ReadIndex(ctx) }
 
 // Ask sends a question to the [Config.Answer] function of a member, which may be this one,
-// and returns the answer. Both may have up to 4 MiB. The question uses the connections between
-// members, with the same protection by TLS and join token. It costs one round trip and no
-// sync, and is never sent twice. Questions may overtake each other, and the other member may
-// not have applied what this one has; call ReadIndex there if that matters.
+// and returns the answer. The question and the answer are each limited to 4 MiB. The
+// question uses the connections between members, with the same protection by TLS and join
+// token. It costs one round trip and no sync, and is never sent twice. Questions may
+// overtake each other, and the other member may not have applied what this one has; call
+// ReadIndex there if that matters.
 //
 // Errors: with ErrNotMember, ErrRefused, ErrUnreachable, ErrOverloaded, ErrTooLarge and
 // ErrStopped the question was not answered. ErrRefused means that there is no such member, or
@@ -56,8 +57,8 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 // Status returns what this node knows about itself and the cluster. It never blocks.
 func (n *Node) Status() *cluster.Status { return n.node.Status() }
 
-// Traffic returns how much this node has exchanged with each other member, sorted by ID. It
-// counts from the time at which the other became a member, or at which this node started.
+// Traffic returns how much this node has exchanged with each other member, sorted by ID.
+// The counters begin when that member joined or when this node started, whichever is later.
 func (n *Node) Traffic() []cluster.Traffic { return n.node.Traffic() }
 
 // Glance returns the part of the Status that is sent with every response to a client. It
@@ -104,11 +105,11 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 	return n.node.Remove(ctx, id, true)
 }
 
-// Announce announces a new member that will be reached at one of the peer URLs, which have the
-// form scheme://host:port. It is what `etcdctl member add` does. Nodes can join without being
-// announced. The node that joins with one of these addresses is the announced member, and keeps
-// the announced ID as its alias. With learner, it stays a learner until [Node.Promote] is
-// called. Otherwise the policy decides when it becomes a voter.
+// Announce announces a new member that will be reached at one of the peer URLs, which have
+// the form scheme://host:port. It is what `etcdctl member add` does. Nodes can join without
+// being announced. The node that joins with one of these addresses is the announced member,
+// and keeps the announced ID as its alias. If learner is true, the member stays a learner
+// until [Node.Promote] is called. Otherwise the policy decides when it becomes a voter.
 //
 // ErrRefused, as a *[RefusedError] with the code peer_addr_taken, means that another member has
 // the address or is announced there. An announcement is valid until the member joins, or until
@@ -117,32 +118,34 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 	return n.node.Announce(ctx, peerURLs, learner)
 }
 
-// Promote requests the promotion of the learner with the given ID or alias. It returns nil if
-// the member is a voter now, or if there are enough voters; then it becomes one as soon as the
-// policy wants one more. Otherwise it returns ErrRefused, as a *[RefusedError] with a code that
-// docs/why.md explains. Codes such as catching_up, not_active and would_lose_quorum are
-// temporary, not_learner and unknown_member are not.
+// Promote requests the promotion of the learner with the given ID or alias. It returns nil
+// if the member is now a voter. It also returns nil if the cluster already has enough
+// voters; the learner is then promoted when the policy needs another voter. Otherwise
+// Promote returns ErrRefused, as a *[RefusedError] with a code that docs/why.md explains.
+// Codes such as catching_up, not_active and would_lose_quorum are temporary, not_learner
+// and unknown_member are not.
 func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error { return n.node.Promote(ctx, id) }
 
-// Readdress changes the peer URLs of an announced member, or records the address to which a
-// member will move. The latter is for display only, because a member tells the others its
-// address when it starts there.
+// Readdress sets the peer URLs of a member that was added with [Node.Announce] and has not
+// joined yet. For a member that has joined, the new address is recorded for display only:
+// the member reports its real address when it restarts.
 func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
 	return n.node.Readdress(ctx, id, peerURLs)
 }
 
-// SetPolicy changes settings of the cluster's policy and returns when that is applied. The keys
-// are those of [cluster.PolicyKeys]. An empty value restores the default. why is recorded with
-// the change. SetPolicy may be called on any member. ErrRefused says what is wrong with the
-// settings.
+// SetPolicy changes settings of the cluster's policy and returns when that is applied. The
+// keys are those of [cluster.PolicyKeys]. An empty value restores the default. The argument
+// why is a comment that is recorded with the change. SetPolicy may be called on any member.
+// ErrRefused says what is wrong with the settings.
 func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why string) error {
 	return n.node.SetPolicy(ctx, settings, why)
 }
 
-// Plan returns the membership changes that the cluster would make next, with reasons. It makes
-// none of them. suppose may contain assumptions such as "remove n3" or "fail n1, fail n2";
-// docs/membership.md lists the forms. Errors: ErrNotLeader on any member but the leader, because only the
-// leader knows the state of all members; ErrConfig if suppose is invalid.
+// Plan returns the membership changes that the cluster would make next, with reasons. It
+// makes none of them. The argument suppose may contain assumptions such as "remove n3" or
+// "fail n1, fail n2"; docs/membership.md lists the forms. Errors: ErrNotLeader on any
+// member but the leader, because only the leader knows the state of all members; ErrConfig
+// if suppose is invalid.
 func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
 	f, err := n.node.Forecast(ctx, suppose)
 	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrStopped) && ctx.Err() == nil {
@@ -151,27 +154,29 @@ func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error)
 	return f, err
 }
 
-// Transfer transfers leadership to the voter to, or to the one with the longest log if to is 0.
-// It returns when this node sees the new leader.
+// Transfer transfers leadership to the voter with the given ID. If the ID is 0, it chooses
+// the voter with the longest log. Transfer returns when this node sees the new leader.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	return n.node.Transfer(ctx, to)
 }
 
-// HandOver prepares this node for a stop: it transfers leadership to another voter, and its own
-// vote to a learner that is ready, if there are any and ctx allows it. [Node.Stop] does that
-// itself. HandOver is for programs that have more to do between the two.
+// HandOver prepares this node to stop. It transfers leadership to another voter, and has an
+// up-to-date learner replace this node as a voter. A step is skipped if there is no
+// suitable member or ctx has ended. [Node.Stop] calls HandOver and then Close; call
+// HandOver directly to do other work before Close.
 func (n *Node) HandOver(ctx context.Context) { n.node.HandOver(ctx) }
 
-// AbandonGenesis gives up the founding of a cluster that this node has agreed to, because some
-// of the other founders are gone for good. gone lists their names or incarnations. Use it when
-// [Node.Why] returns accepted_genesis_blocks, co_founder_missing or conflict_accepted_genesis.
-// It must be called on every remaining founder; then they can found a new cluster. The decision
-// is durable when AbandonGenesis returns.
+// AbandonGenesis withdraws this node's agreement to found a cluster, because some of the
+// other founding nodes are permanently lost. The argument gone lists the lost nodes by name
+// or by [cluster.Incarnation]. Use AbandonGenesis when [Node.Why] returns
+// accepted_genesis_blocks, co_founder_missing or conflict_accepted_genesis. It must be
+// called on every remaining founder; then they can found a new cluster. The decision is
+// durable when AbandonGenesis returns.
 //
-// The caller must be sure that the lost founders have founded no cluster, or that none of its
-// members is left. Otherwise there may be two clusters. Founders of earlier attempts that were
-// given up must be listed too. A name that several disks have had stands for those that don't
-// respond.
+// The caller must be sure that the lost founders have founded no cluster, or that none of
+// its members is left. Otherwise there may be two clusters. Founders of earlier attempts
+// that were given up must be listed too. If several incarnations have used a name, the name
+// selects the incarnations that don't respond.
 //
 // Errors: with ErrRefused and ErrStopped nothing was changed. ErrRefused means that a listed
 // founder responds, that a silent one is missing in the list, that a founder of an earlier

@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 )
 
-// PeerTLS configures TLS between members. Either all members have the same kind of configuration,
-// or none. The files are read for each new connection, so that a certificate can be renewed
-// without a restart.
+// PeerTLS configures TLS between members. All members must use the same mode: certificate
+// files, Auto, or no TLS. The files are read for each new connection, so that a certificate
+// can be renewed without a restart.
 type PeerTLS struct {
 	// CertFile, KeyFile and CAFile are PEM files: the certificate of this member, its key, and
 	// the certificate of the authority that signs the certificates of all members. Every node

@@ -21,8 +21,9 @@ type ForceNewOptions struct {
 	// Cluster is the expected name of the cluster, which protects against a wrong directory.
 	// Default: any.
 	Cluster string
-	// Outdated allows a directory with an ErrOldGeneration. Use it if the cluster was re-formed
-	// around the wrong member: it is then re-formed again, without that one.
+	// Outdated lets ForceNew accept the directory of a member that an earlier ForceNew
+	// excluded (see ErrOldGeneration). Use it if the earlier call kept the wrong member. That
+	// member is then excluded in turn.
 	Outdated bool
 }
 

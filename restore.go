@@ -17,13 +17,15 @@ type RestoreOptions struct {
 	Cluster string // name of the new cluster, as in Config. Default "muster"
 }
 
-// Restore creates a data directory from a backup. It belongs to the only member of a new cluster.
-// Start that node with its usual Config, and other nodes with empty directories, so that they
-// join it. Call Restore for one node only, because each call creates a cluster of its own. The
-// new cluster has a new ID, so that members of the old one are refused.
+// Restore creates a data directory from a backup. The directory belongs to the only member
+// of a new cluster. Start that node with its usual Config, and other nodes with empty
+// directories, so that they join it. Call Restore for one node only, because each call
+// creates a cluster of its own. The new cluster has a new ID, so that members of the old
+// one are refused.
 //
-// The function image gets an empty directory. It writes the same files there as
-// [statemachine.Machine.Checkpoint], and returns the index of that state, which is at least 2.
+// The callback image is called with an empty directory. The callback writes the same files
+// there as [statemachine.Machine.Checkpoint], and returns the index of that state, which is
+// at least 2.
 //
 // dir must be missing or empty. The directory is complete and durable when Restore returns. After
 // an error or a crash, no node starts with it, and Restore can be called again. Errors: ErrData,

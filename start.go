@@ -72,7 +72,7 @@ type starting struct {
 	closers []io.Closer // in the order in which they were opened
 }
 
-// undo closes everything after an error.
+// undo closes everything that Start has opened, after Start has failed.
 func (s *starting) undo() {
 	for _, c := range slices.Backward(s.closers) {
 		_ = c.Close() // Start returns the first error

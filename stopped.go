@@ -11,7 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// whyStopped returns the reason why the node with the given name has stopped because of err.
+// whyStopped converts err, the error that stopped the named node, into a Reason for
+// [Node.Why].
 func whyStopped(err error, name string) event.Reason {
 	key := "stopped"
 	var refusal wire.RefusalCode

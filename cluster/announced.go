@@ -10,9 +10,9 @@ import (
 // not joined yet. It is not part of the Raft configuration and doesn't count
 // for the quorum. Nodes may join without being announced.
 type Announced struct {
-	// ID was drawn when the member was announced. The node's own ID comes from
-	// its data directory, which is not known at that time. After joining, the
-	// member keeps this ID as its Alias.
+	// ID is the ID that `member add` assigned. It differs from the node's Raft ID, which comes
+	// from the node's data directory and is unknown until the node joins. After joining, the
+	// member keeps the assigned ID as its Alias.
 	ID NodeID `json:"id"`
 	// PeerURLs are the addresses at which peers will reach the member, as
 	// scheme://host:port. They are sorted and never empty. The node that joins
@@ -56,7 +56,7 @@ func (m *Membership) Announce(a Announced) {
 	m.Announced = put(m.Announced, a, a.ID, compareAnnounced)
 }
 
-// Withdraw removes an announced member from the list.
+// Withdraw removes the entry with the given ID from m.Announced.
 func (m *Membership) Withdraw(id NodeID) {
 	m.Announced = slices.DeleteFunc(m.Announced, func(a Announced) bool { return a.ID == id })
 }
@@ -74,8 +74,9 @@ func (m *Membership) Known(id NodeID) (Member, bool) {
 	return Member{}, false
 }
 
-// At returns the member that has the peer address addr, that will move to it,
-// or that is announced there. It ignores the member whose ID is besides.
+// At returns the ID of the member whose current, future (MovesTo) or announced peer address
+// is addr, and whether such a member exists. The second argument is the ID of a member to
+// skip.
 func (m *Membership) At(addr string, besides NodeID) (NodeID, bool) {
 	for _, mem := range m.Members {
 		if mem.ID != besides && (sameAddr(mem.PeerAddr, addr) || mem.MovesTo != "" && sameAddr(mem.MovesTo, addr)) {
@@ -90,10 +91,10 @@ func (m *Membership) At(addr string, besides NodeID) (NodeID, bool) {
 	return 0, false
 }
 
-// Admit adds a new member as a learner and returns the stored value. If the
-// member was announced at its address, it takes the announced ID as its alias
-// and the announced role. If it replaces a learner with the same name, whose
-// disk was lost, it inherits that learner's alias and wanted role.
+// Admit adds mem as a learner and returns the member as stored. If mem's address was
+// announced with `member add`, the announcement supplies the fields Alias and Wanted.
+// Otherwise mem inherits these fields from an existing learner with the same name, which is
+// the case after that learner has lost its disk.
 func (m *Membership) Admit(mem Member) Member {
 	mem.Role = Learner
 	mem.Alias, mem.Wanted, mem.MovesTo = 0, 0, ""

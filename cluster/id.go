@@ -81,9 +81,9 @@ func (i Incarnation) NodeID() NodeID {
 	return 1
 }
 
-// ClusterID identifies a cluster. It is the first 128 bits of the SHA-256 of
-// the genesis record. It is unique because the record contains the incarnations
-// of the founders and a nonce.
+// ClusterID identifies a cluster. It is the first 128 bits of the SHA-256 of the genesis
+// record, which lists the cluster's first members. The ID is unique because the record
+// contains those members' random identities and a nonce.
 type ClusterID [16]byte
 
 // IsZero reports whether the ID is not set, which means that the node is not in

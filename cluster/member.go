@@ -63,17 +63,17 @@ type Member struct {
 	Zone        string      `json:"zone,omitempty"`
 	Role        Role        `json:"role"`
 
-	// Replaces is the voter with the same name whose disk was lost and which
-	// this member replaces. It is set until that voter has been removed;
-	// otherwise it is 0.
+	// Replaces is the ID of this member's predecessor: a voter that had the same name and lost
+	// its disk. Replaces is 0 if there is no predecessor, or once the predecessor has been
+	// removed.
 	Replaces NodeID `json:"replaces,omitempty"`
 
 	// Alias is the ID under which the member was announced (see [Announced]),
 	// or 0 if it wasn't. Clients of the etcd API see this ID.
 	Alias NodeID `json:"alias,omitempty"`
-	// Wanted is the role that an operator requested for this member, or 0 if
-	// none was. A Learner is not promoted until somebody requests it. For a
-	// Voter the policy decides when it is promoted.
+	// Wanted is the role that an operator requested for this member, or 0 if there was no
+	// request. If Wanted is Learner, the member is never promoted automatically. If Wanted is
+	// Voter, the cluster's [Policy] decides when to promote the member.
 	Wanted Role `json:"wanted,omitempty"`
 	// MovesTo is the peer address at which the member is expected after its
 	// next restart, as set by an operator, or "". The address that the member
@@ -89,12 +89,12 @@ func (m Member) KnownAs() NodeID {
 	return m.ID
 }
 
-// Awaits reports whether the member is a learner that nobody has asked to
-// become a voter yet. The etcd API shows only these members as learners.
+// Awaits reports whether m is a learner whose promotion has not been requested. The etcd
+// API sets IsLearner only for such members.
 func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
-// Renewed returns a copy of m with the name, addresses and zone of reported. A member sets
-// these fields itself.
+// Renewed returns a copy of m with the name, addresses and zone taken from the argument,
+// which is the member's latest description of itself.
 func (m Member) Renewed(reported Member) Member {
 	m.Name, m.PeerAddr, m.ClientAddr, m.ClientMore, m.Zone = reported.Name, reported.PeerAddr, reported.ClientAddr, reported.ClientMore, reported.Zone
 	if sameAddr(m.MovesTo, m.PeerAddr) {
@@ -124,7 +124,7 @@ func URL(addr string) string {
 	return "http://" + addr
 }
 
-// Tombstone records that an identity was removed. It is kept for ever.
+// Tombstone records that a member was removed. Tombstones are never deleted.
 type Tombstone struct {
 	ID    NodeID `json:"id"`
 	Name  string `json:"name"`
@@ -186,8 +186,8 @@ func (m *Membership) Member(id NodeID) (Member, bool) {
 	return m.Members[i], true
 }
 
-// ByName returns the member with the given name. If there are two, it returns
-// the one that replaces the other.
+// ByName returns the member with the given name. While a member that lost its disk and its
+// replacement share the name, ByName returns the replacement.
 func (m *Membership) ByName(name string) (Member, bool) {
 	var found Member
 	for _, mem := range m.Members {
@@ -214,8 +214,8 @@ func put[E any](list []E, e E, id NodeID, compare func(E, NodeID) int) []E {
 	return slices.Insert(list, i, e)
 }
 
-// Remove removes a member and adds a tombstone. The member stays in Leaving
-// until the caller removes it there.
+// Remove moves a member from m.Members to m.Leaving, and adds a tombstone with the given
+// log index. The caller must later delete the member from m.Leaving.
 func (m *Membership) Remove(id NodeID, index uint64) {
 	i, ok := slices.BinarySearchFunc(m.Members, id, compareMember)
 	if !ok {
@@ -228,8 +228,9 @@ func (m *Membership) Remove(id NodeID, index uint64) {
 	m.Removed = slices.Insert(m.Removed, j, t)
 }
 
-// Reform re-forms the cluster at index, with the given member as its single voter. All other
-// members get tombstones, and all announcements are dropped.
+// Reform makes the given member the cluster's sole voter, to recover from a permanent loss
+// of quorum. It removes all other members at the given log index, clears m.Announced, and
+// sets m.Generation.
 func (m *Membership) Reform(only Member, generation, index uint64) {
 	for _, mem := range m.Clone().Members {
 		if mem.ID != only.ID {

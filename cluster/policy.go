@@ -18,15 +18,14 @@ type Policy struct {
 	// TargetVoters is the desired number of voters, an odd number. The default
 	// is 5, or 3 with fewer than five members, or 1 with fewer than three.
 	TargetVoters int `json:"target_voters,omitempty"`
-	// Floor is the minimum number of voters. No automatic change and no removal
-	// may go below it. The default is the number of voters that the cluster
-	// should have now.
+	// Floor is the minimum number of voters. No automatic change and no removal may go below
+	// it. The default is the current target number of voters (see TargetVoters).
 	Floor int `json:"floor,omitempty"`
 	// Stability is how long a learner must have responded without interruption
 	// before it is promoted. The default is 10 heartbeats.
 	Stability Duration `json:"stability,omitempty"`
-	// DeadAfter is how long a voter must be silent before a standby replaces
-	// it. The silent voter stays a learner. The default is 30 seconds.
+	// DeadAfter is how long a voter must be silent before a learner is promoted in its place.
+	// The silent voter is demoted to a learner. The default is 30 seconds.
 	DeadAfter Duration `json:"dead_after,omitempty"`
 	// RemoveAfter is how long a replaced member must be silent before it is
 	// removed for good. The default is 24 hours.
@@ -164,7 +163,7 @@ func (p Policy) Edited(edits map[string]string) (Policy, error) {
 	return p, errors.Join(faults...)
 }
 
-// Or returns p with its default settings replaced by those of o.
+// Or returns a copy of p in which every unset field has the value from o.
 func (p Policy) Or(o Policy) Policy {
 	for _, key := range PolicyKeys() {
 		if p.Get(key) == "" {

@@ -33,15 +33,15 @@ type Link struct {
 	Refused   bool   `json:"refused,omitempty"` // one of the two members refuses the other
 }
 
-// heardLimit is how old the last message of a live peer can be, in
-// milliseconds. Peers send one every second.
+// heardLimit is the time without a message, in milliseconds, after which a peer counts as
+// silent. Peers send a message every second.
 const heardLimit = 3000
 
 // Hears reports whether the peer's messages currently arrive.
 func (l Link) Hears() bool { return l.Heard >= 0 && l.Heard < heardLimit }
 
-// Silence returns how long no message of the peer has arrived, in milliseconds.
-// If none ever has, it counts from the loss of the connection.
+// Silence returns the time since the peer's last message, in milliseconds. If no message
+// has ever arrived, it returns how long the connection has been down.
 func (l Link) Silence() int64 {
 	if l.Heard < 0 {
 		return l.For

@@ -6,7 +6,8 @@ type Status struct {
 	Self      Member    `json:"self"`       // Role is 0 before the node is a member
 	Cluster   string    `json:"cluster"`    // name of the cluster
 	ClusterID ClusterID `json:"cluster_id"` // zero before the node is a member
-	// Generation is the number of times that the cluster was re-formed.
+	// Generation is the number of times that the cluster was re-formed around one member after
+	// a permanent loss of quorum.
 	Generation uint64 `json:"generation,omitempty"`
 
 	Stage     string         `json:"stage"`  // blank, promised, accepted, member or removed
@@ -38,7 +39,7 @@ type Glance struct {
 	Applied   uint64 // log index, read after Committed
 }
 
-// KnownAs returns the ID by which clients of the etcd API know Self.
+// KnownAs returns the ID by which clients of the etcd API know the member g.Self.
 func (g Glance) KnownAs() NodeID { return Member{ID: g.Self, Alias: g.Alias}.KnownAs() }
 
 // MemberStatus is the state of one member as seen by another.
@@ -53,10 +54,9 @@ type MemberStatus struct {
 	Sent      int64  `json:"snapshot_sent,omitempty"`  // bytes sent of the current snapshot
 	Total     int64  `json:"snapshot_total,omitempty"` // size of that snapshot in bytes
 
-	// How long the member's disk or state machine has been stalled, in
-	// milliseconds: an operation has neither finished nor failed. 0 means that
-	// it works. A member knows this about itself, and the leader about all
-	// members.
+	// DiskStalled and ApplyStalled are how long an operation of the member's disk or state
+	// machine has been hanging, in milliseconds, or 0 if no operation hangs. The leader has
+	// these values for all members; a follower has only its own.
 	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
 	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
 }

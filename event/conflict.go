@@ -6,8 +6,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// TwoClusters reports that this member met a member of another cluster with the
-// same name.
+// TwoClusters reports that this member met a member of a different cluster, and that both
+// clusters have the same name.
 type TwoClusters struct {
 	Name    string            `json:"name"`
 	Cluster cluster.ClusterID `json:"cluster"` // this member's cluster

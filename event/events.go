@@ -312,9 +312,8 @@ func nameOr(name string, id cluster.NodeID) string {
 	return id.String()
 }
 
-// called returns the member's name, and adds its ID if another member has the
-// same name. This happens when a member has lost its disk: it is listed twice
-// until the new node has replaced the old one.
+// called returns a member's name for display. It appends the ID if namesake is true, which
+// means that two members share the name: a member that lost its disk, and its replacement.
 func called(name string, id cluster.NodeID, namesake bool) string {
 	if name != "" && namesake {
 		return fmt.Sprintf("%s (%s)", name, id)

@@ -2,9 +2,8 @@ package event
 
 import "github.com/musterhq/muster/cluster"
 
-// Forecast is the list of membership changes that the leader plans, either for
-// the current state of the cluster or for an assumed change of it. None of them
-// has been made.
+// Forecast lists the membership changes that the leader would make next, either in the
+// cluster's current state or in a hypothetical state, such as after a member's failure.
 type Forecast struct {
 	If      string         `json:"if,omitempty"`      // the assumed change, as requested
 	Refused *Reason        `json:"refused,omitempty"` // set if the assumed change would be refused; Changes is then empty

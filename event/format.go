@@ -28,7 +28,7 @@ func Span(millis int64) string {
 	return text
 }
 
-// Count returns n followed by the noun what, with an s added unless n is 1.
+// Count returns n followed by the given noun, with an "s" appended unless n is 1.
 func Count(n int, what string) string {
 	if n == 1 {
 		return "1 " + what

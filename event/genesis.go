@@ -7,9 +7,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// GenesisAbandoned reports that this node gave up a genesis that it had
-// accepted, because an operator said that some of its founders are gone for
-// good.
+// GenesisAbandoned reports that this node withdrew its agreement to found a cluster,
+// because an operator declared some of the other founding members permanently lost.
 type GenesisAbandoned struct {
 	Cluster cluster.ClusterID `json:"cluster"` // the cluster that the genesis would have founded
 	Gone    []string          `json:"gone"`    // names of the lost founders

@@ -2,13 +2,14 @@ package event
 
 import "github.com/musterhq/muster/cluster"
 
-// Survey collects the reports of all members, as received by one of them.
+// Survey is the result of one member asking all other members what they are waiting for and
+// which peers they can reach.
 type Survey struct {
 	Members []Witness `json:"members"` // the other members, sorted by name
 	Reasons []Reason  `json:"reasons"` // reasons that follow only from all reports together
 }
 
-// Witness is the report of one member.
+// Witness is one member's response in a [Survey].
 type Witness struct {
 	ID      cluster.NodeID `json:"id"`
 	Name    string         `json:"name"`

@@ -229,10 +229,10 @@ func (c *Cluster) Backup(name string) (image string) {
 	return image
 }
 
-// Restore crashes the member if it runs and replaces its data directory by a
-// copy of image. The image may come from another member. Options.Config must
-// then set that member's name, and the result is a clone of that member at
-// another address.
+// Restore crashes the named member if it is running, and replaces its data directory by a
+// copy of the directory image, which [Cluster.Backup] returned. To clone a member at
+// another address, pass that member's backup, and make Options.Config set Name to the
+// original's name.
 func (c *Cluster) Restore(name, image string) {
 	c.t.Helper()
 	c.Wipe(name)

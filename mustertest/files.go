@@ -29,7 +29,7 @@ func contents(dir string) (map[string][]byte, error) {
 	return out, err
 }
 
-// unchanged returns an error if the files in dir differ from before.
+// unchanged returns an error if the files in dir differ from the given earlier contents.
 func unchanged(dir string, before map[string][]byte) error {
 	after, err := contents(dir)
 	if err != nil {

@@ -25,9 +25,9 @@ type MachineTest struct {
 	State func(m statemachine.Machine) (string, error)
 }
 
-// TestMachine tests whether a machine fulfils the contract of
-// [statemachine.Machine]. A cluster relies on all of it, and a violation may
-// cause damage only months later. There is one subtest for each rule.
+// TestMachine tests whether a machine fulfils the contract of [statemachine.Machine]. A
+// cluster relies on every rule of the contract, and a violation may cause damage only
+// months later. There is one subtest for each rule.
 func TestMachine(t *testing.T, x MachineTest) {
 	if x.Command == nil {
 		x.Command = func(i int) []byte { return fmt.Appendf(nil, "command %d", i) }
@@ -140,8 +140,8 @@ const (
 	lastIndex  = firstIndex + (commands-1)/2
 )
 
-// entries returns the entries with indexes above after, up to and including
-// through.
+// entries returns the test log's entries with indexes in (after, through]. The last
+// argument sets each entry's Wanted field.
 func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Entry {
 	var out []statemachine.Entry
 	for i := range commands {
@@ -152,7 +152,8 @@ func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Ent
 	return out
 }
 
-// apply applies all entries up to the index through, step indexes at a time.
+// apply applies the test log's entries with indexes in (s.through, through]. Each call of
+// Apply covers at most step indexes. The last argument sets each entry's Wanted field.
 func (s *subject) apply(through, step uint64, wanted bool) {
 	for s.through < through {
 		to := min(s.through+step, through)
@@ -174,7 +175,8 @@ func (s *subject) applyEntries(through uint64, entries []statemachine.Entry) {
 	}
 }
 
-// same fails if two machines that should have the same state differ.
+// same fails the test if the states of s and o differ. The string describes the case in the
+// failure message.
 func (s *subject) same(o *subject, what string) {
 	if s.through != o.through {
 		fail("%s: through %d and %d", what, s.through, o.through)

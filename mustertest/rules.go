@@ -29,8 +29,8 @@ var rules = []rule{
 	{"DurableBesideApply", (*harness).durableBesideApply},
 }
 
-// fresh opens a new machine in a new directory and applies all entries up to
-// the index through.
+// fresh opens a new machine in a new directory and applies all entries up to and including
+// the given index.
 func (w *harness) fresh(through uint64) *subject {
 	s := w.start(w.tempDir())
 	s.apply(through, 4, true)
@@ -111,8 +111,8 @@ func (w *harness) reopen() {
 	a.sameFuture(b, "after Close, Open and applying lost entries again")
 }
 
-// crashAfterApply opens a copy of the files as they are, like after a killed
-// process.
+// crashAfterApply tests recovery from a killed process: it copies the files of an open
+// machine and opens the copy.
 func (w *harness) crashAfterApply() {
 	a := w.fresh(0)
 	for through := uint64(firstIndex); through < half; through += 3 {

@@ -16,8 +16,8 @@ const Patience = 30 * time.Second
 // poll is the interval at which conditions are checked.
 const poll = 5 * time.Millisecond
 
-// Until waits until ok returns true. On a timeout it fails the test, and prints the
-// description what and the state of each running member.
+// Until waits until ok returns true. On a timeout it fails the test, and prints the given
+// description of the condition and the state of each running member.
 func (c *Cluster) Until(ctx context.Context, what string, ok func() bool) {
 	c.t.Helper()
 	ctx, cancel := withDefaultTimeout(ctx)

@@ -71,9 +71,9 @@ type Preparer interface {
 	Prepare() error
 }
 
-// Sized is implemented by machines whose checkpoints share files with the
-// current state. Such a checkpoint keeps data on disk that the machine has
-// deleted since.
+// Sized is implemented by machines whose checkpoints share files with the current state.
+// Data that the machine deletes still takes up disk space as long as such a checkpoint
+// exists.
 type Sized interface {
 	// ImageBytes returns the approximate size of a checkpoint taken now.
 	// settled is false if the state will soon shrink without further commands.

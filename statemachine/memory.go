@@ -107,9 +107,9 @@ func (a *inMemory) Checkpoint(dir string) (err error) {
 	return buf.Flush()
 }
 
-// Restore implements [Machine]. It reads the file twice, so that Load never
-// gets data with a wrong checksum. An empty directory stands for the empty state.
-// It is accepted only if no command was applied and through is at most 1.
+// Restore implements [Machine]. It reads the file twice, so that Load never gets data with
+// a wrong checksum. An empty directory stands for the empty state. Such a directory is
+// accepted only if no command was applied and the given index is at most 1.
 func (a *inMemory) Restore(dir string, through uint64) error {
 	name := filepath.Join(dir, memoryFile)
 	f, err := os.Open(name)

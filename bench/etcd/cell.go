@@ -47,8 +47,8 @@ func (s settings) withServers(ctx context.Context, dir, system string, f func(*s
 	return f(srv, probes)
 }
 
-// window measures one load with new connections. probes has one client for each
-// member.
+// window runs the workload l once, over new connections, and stores the measurements in
+// sample. probes holds one client per member, for finding the leader.
 func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.Client, l load, sample *measure.Sample) error {
 	before, err := waitForLeader(ctx, srv, probes)
 	if err != nil {
@@ -72,7 +72,8 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	if j.workers > 0 {
 		workers = j.workers
 	}
-	// Reading metrics would disturb the window, so allocations include the warm-up.
+	// Fetching metrics would disturb the measurement, so allocations and operations are
+	// counted over the whole run, including the warm-up.
 	var ops atomic.Int64
 	counted := func(ctx context.Context, worker, n int) error {
 		ops.Add(1)
@@ -94,7 +95,8 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	return err
 }
 
-// spread returns the member for each connection.
+// spread returns the member that each client connection should dial: always the leader, or
+// all members in turn, depending on sample.Target.
 func (s settings) spread(all []*testproc.Member, leader int, sample *measure.Sample) []*testproc.Member {
 	if sample.Target == toLeader {
 		to := make([]*testproc.Member, min(s.conns, sample.Clients))

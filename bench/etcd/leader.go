@@ -80,8 +80,8 @@ func leaderChange(ctx context.Context, probes []*clientv3.Client, before leaders
 	return ""
 }
 
-// withTimeout calls f with a short timeout, so that one lost request doesn't use up
-// the time for the start.
+// withTimeout calls f with a short timeout, so that one lost request doesn't use up the
+// cluster's whole startup timeout.
 func withTimeout(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

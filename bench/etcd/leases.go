@@ -62,10 +62,10 @@ func putsOnLease(ctx context.Context, r *rig, n int) (job, error) {
 	}}, err
 }
 
-// keepAlives lets each client renew its share of the leases, one at a time, on one
-// stream. (clientv3's KeepAliveOnce opens a stream for each renewal.) A single
-// client uses a stream on each connection in turn, since with one stream it would
-// depend on chance whether it asks the leader.
+// keepAlives returns a job in which each of n clients renews its share of the leases, one
+// at a time, on one stream. (clientv3's KeepAliveOnce would open a stream per renewal.) If
+// n is 1, the client rotates over all connections, so that the result doesn't depend on
+// whether it happens to reach the leader.
 func keepAlives(ctx context.Context, r *rig, n int) (job, error) {
 	ids, err := grant(ctx, r, keptAlive)
 	if err != nil {

@@ -139,7 +139,8 @@ func run(ctx context.Context, args []string) error {
 	return s.write(about, reportsOf(points))
 }
 
-// reportsOf lists each report once, in order.
+// reportsOf returns the distinct reports that the points belong to, in order of first
+// appearance.
 func reportsOf(points [][]point) []*measure.Report {
 	var all []*measure.Report
 	for _, p := range slices.Concat(points...) {

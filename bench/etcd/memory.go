@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// memory returns the loads that show resident memory in typical states. Each has a fixed
-// number of clients.
+// memory returns the workloads that measure the servers' resident memory. Each workload has
+// a fixed number of clients.
 func memory() []load {
 	of := func(name, unit string, clients int, start func(context.Context, *rig, int) (job, error)) load {
 		return load{name: "memory: " + name, unit: unit, targets: []string{toAll}, clients: []int{clients}, start: start}

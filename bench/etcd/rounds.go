@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/bench/internal/measure"
 )
 
-// point is one combination of load, number of clients and target. It is measured on each
-// system in each round.
+// point is one benchmark case: a workload, a number of clients, and the members that the
+// clients connect to. Every round measures each point on each system.
 type point struct {
 	load
 	clients int
@@ -40,9 +40,9 @@ func (s settings) points(u suite, about measure.About) []point {
 	return ps
 }
 
-// measure fills the reports, round by round. Every other round measures the systems
-// in reverse order, so that a machine that slowly warms up or fills its disk
-// favours neither.
+// measure measures the points ps on every system and adds the samples to their reports. If
+// fresh is true, each point gets new servers. Every other round reverses the order of the
+// systems, so that a gradual change in the machine's speed favours no system.
 func (s settings) measure(ctx context.Context, dir string, fresh bool, ps []point) {
 	groups := [][]point{ps}
 	if fresh {

@@ -21,7 +21,7 @@ type suite struct {
 	loads []load
 }
 
-// load says what the clients do. It has its own table in the report.
+// load is a benchmark workload. Each load has its own table in the report.
 type load struct {
 	name    string
 	unit    string // what an operation is, in the plural
@@ -46,8 +46,8 @@ type rig struct {
 	value string
 }
 
-// conn returns the connections in turn, so that each worker uses all members
-// equally.
+// conn returns the connection for a worker's n-th operation. It rotates over the
+// connections, so that each worker uses all members equally.
 func (r *rig) conn(worker, n int) *clientv3.Client { return r.conns[(worker+n)%len(r.conns)] }
 
 // own returns the same connection for all operations of a worker.
@@ -64,7 +64,7 @@ func suites() []suite {
 	}
 }
 
-// suitesOf returns the suites with these names, in the order of suites.
+// suitesOf returns the named suites, in the order in which they are defined.
 func suitesOf(names string) ([]suite, error) {
 	wanted := map[string]bool{}
 	for n := range strings.SplitSeq(names, ",") {
@@ -96,7 +96,7 @@ func filterLoads(all []suite, text string) (left []suite) {
 	return left
 }
 
-// puts writes random values to random keys.
+// puts returns a workload that writes random values to random keys.
 func puts() load {
 	return load{name: "puts", unit: "puts", targets: []string{toLeader, toAll}, start: func(_ context.Context, r *rig, _ int) (job, error) {
 		return job{do: func(ctx context.Context, worker, n int) error {

@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Each client compares and puts perClient keys, of which it shares half with the
-// next client.
+// perClient is the number of keys that each client updates. Half of a client's keys are
+// shared with the next client.
 const perClient = 8
 
 func txns() []load {
@@ -38,8 +38,9 @@ func txns() []load {
 	}
 }
 
-// compareAndPut puts a key if no other worker has changed it since this one last
-// read it, and reads it otherwise. Both count as successful operations.
+// compareAndPut picks one of the worker's keys, and puts it if its mod revision equals the
+// revision recorded in seen. Otherwise it reads the key. Either way, it updates seen and
+// returns nil unless the request fails.
 func compareAndPut(ctx context.Context, r *rig, c *clientv3.Client, worker int, seen []int64) error {
 	i := rand.IntN(perClient)
 	key := fmt.Sprintf("cas/%06d", worker*perClient/2+i)

@@ -84,8 +84,9 @@ func fanOut(_ context.Context, r *rig, n int) (job, error) {
 	}}, nil
 }
 
-// ownKeys lets n clients watch and put a key each. With acked, the time is measured
-// from the response to the put.
+// ownKeys returns a job in which each of n clients puts its own key and waits for the watch
+// event. Latency is measured from the start of the put or, if acked is true, from the put's
+// response.
 func ownKeys(_ context.Context, r *rig, n int, acked bool) (job, error) {
 	key := func(i int) string { return fmt.Sprintf("watch/%06d", i) }
 	chans, stop, err := watchAll(r, n, key)

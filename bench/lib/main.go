@@ -109,9 +109,9 @@ func run(ctx context.Context, args []string) error {
 	return report.WriteTable(os.Stdout)
 }
 
-// measure fills the reports, round by round. Every other round measures the systems
-// in reverse order, so that a machine that slowly warms up or fills its disk
-// favours neither.
+// measure measures every system in every round and adds the samples to report. Every other
+// round reverses the order of the systems, so that a gradual change in the machine's speed
+// favours no system.
 func (s settings) measure(ctx context.Context, dir string, report *measure.Report) {
 	for round := range s.rounds {
 		for _, n := range s.proposers {

@@ -17,9 +17,9 @@ import (
 // fastPuts is the number of puts in one command of loadInProcess.
 const fastPuts = 500
 
-// loadInProcess fills the member's directory before the member is started. It runs the
-// same member in this process, without gRPC and clients, for sizes that would
-// otherwise take too long.
+// loadInProcess fills the data directory before the server process starts, and returns the
+// write rate as text. It embeds the member in this process, because loading a very large
+// store over gRPC takes too long.
 func (b *bench) loadInProcess(ctx context.Context) (rate string, err error) {
 	began := time.Now()
 	addrs, err := b.ports.ReserveAny(1)

@@ -101,7 +101,7 @@ func (b *bench) stream(ctx context.Context) (string, error) {
 	return perSecond(float64(bytes>>20), "MiB", began), nil
 }
 
-// deleteAll deletes all keys with the given number of requests.
+// deleteAll deletes all keys in b.pieces requests, and returns the rate as text.
 func (b *bench) deleteAll(ctx context.Context) (string, error) {
 	began := time.Now()
 	deleted := int64(0)

@@ -123,7 +123,8 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 // noArgs refuses arguments.
 var noArgs = wantArgs(0, 0)
 
-// wantArgs checks the number of arguments.
+// wantArgs returns a validator that requires the number of positional arguments to be in
+// the range [least, most].
 func wantArgs(least, most int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) > most {

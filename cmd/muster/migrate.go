@@ -63,8 +63,8 @@ func isPlainRemote(endpoint string) bool {
 	return !strings.HasPrefix(endpoint, "https://") && host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
-// migrationCommand is clientCommand for commands whose certificates may be meant for etcd
-// only.
+// migrationCommand is like clientCommand, but connects to muster over TLS only if the
+// endpoint begins with https://, because the certificate flags may be meant for etcd.
 func (a *app) migrationCommand(cmd *cobra.Command, run func(context.Context, *session, []string) error) *cobra.Command {
 	c := client.New(cmd.Flags())
 	c.ExplicitTLS = true
@@ -83,7 +83,8 @@ func (a *app) migrateStatusCommand() *cobra.Command {
 	})
 }
 
-// switchFlags registers the flags for the end of a migration from the cluster source.
+// switchFlags registers the flags that control the final switchover of a migration. source
+// names the old cluster in the help text, and timeout is the default of --wait.
 func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *record.Switch {
 	o := &record.Switch{}
 	flags.BoolVar(&o.StopWrites, "stop-writes", false, "make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
@@ -149,8 +150,8 @@ To use the members for something else, start them with empty data directories.`,
 	})
 }
 
-// settled reports whether one of the two sides takes writes, or etcd can't be reached to
-// resume its writes.
+// settled reports whether a command can stop waiting for a migration's switchover: either
+// etcd or muster accepts writes, or a problem prevents etcd's writes from being re-enabled.
 func settled(st migration.Status) bool {
 	return st.Phase == record.Finished || st.Phase != record.Finishing && (!st.Stopped || st.Problem != "")
 }

@@ -80,7 +80,7 @@ func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s 
 	return a.commandWith(client.New(cmd.Flags()), cmd, run)
 }
 
-// commandWith is clientCommand for a client whose flags are already registered.
+// commandWith is like clientCommand, but takes a client whose flags are already registered.
 func (a *app) commandWith(c *client.Client, cmd *cobra.Command, run func(context.Context, *session, []string) error) *cobra.Command {
 	s := &session{c, a.newOutput(cmd.Flags())}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

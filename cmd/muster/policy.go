@@ -13,7 +13,8 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// settings describes the settings of the policy.
+// settings maps each key of [cluster.Policy] to texts that describe its meaning and its
+// default.
 var settings = map[string]struct{ meaning, def string }{
 	"target-voters": {"how many voters the cluster should have; an odd number", "5; 3 with fewer than five members, 1 with fewer than three"},
 	"floor":         {"minimum number of voters; no automatic change and no removal may go below it", "the target"},

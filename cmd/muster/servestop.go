@@ -23,9 +23,9 @@ const (
 	printTime = 500 * time.Millisecond
 )
 
-// stopSignals returns a channel that receives a value for each SIGINT and SIGTERM. If
-// the process still runs stopTime+closeTime after the first signal, late is called,
-// unless it is nil. The caller must call ignore to stop listening for signals.
+// stopSignals returns a channel that receives a value for each SIGINT and SIGTERM, and a
+// function that the caller must call to stop listening. The callback late, if not nil, is
+// called if the process is still running stopTime+closeTime after the first signal.
 func (a *app) stopSignals(late func()) (signals <-chan struct{}, ignore func()) {
 	in := a.signals
 	if in == nil {

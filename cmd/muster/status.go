@@ -95,9 +95,9 @@ func memberNotes(m server.MemberLine, replacement string) string {
 	return strings.Join(notes, "; ")
 }
 
-// replacementNote returns the note that tells a member that lost its disk from its
-// replacement, which has the same name. It returns "" for other members. replaces maps
-// each member to the member that it replaces, or to 0.
+// replacementNote returns a note that marks the member id as replaced or as a replacement,
+// or "" if it is neither. The note is needed because a member that lost its disk has the
+// same name as its replacement. The map gives the ID of each member's predecessor, or 0.
 func replacementNote(id cluster.NodeID, replaces map[cluster.NodeID]cluster.NodeID) string {
 	for other, old := range replaces {
 		if old == id {

@@ -17,8 +17,8 @@ func (a *app) whyCommand() *cobra.Command {
 	}, func(ctx context.Context, s *session, _ []string) error { return explainNode(ctx, s) })
 }
 
-// explainNode prints what a node waits for. status and members print it, too, if the
-// node belongs to no cluster.
+// explainNode prints what a node is waiting for, as `muster why` does. `muster status` and
+// `muster members` also call it if the node belongs to no cluster.
 func explainNode(ctx context.Context, s *session) error {
 	var why server.WhyAnswer
 	if err := s.Get(ctx, "/v1/why?cluster=1", &why); err != nil {

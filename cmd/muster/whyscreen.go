@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// printWhy prints the reasons of this node, of its leader and of the other members, and then
-// the problems between members. It prints no reason twice.
+// printWhy prints the output of `muster why`: what this node, its leader and the other
+// members are waiting for, and then the connection problems between members. It omits
+// duplicates.
 func printWhy(w io.Writer, endpoint string, why server.WhyAnswer) {
 	who := cmp.Or(why.Node, why.ID.String())
 	switch {
@@ -88,9 +89,9 @@ func idOf(name string, ms []event.Witness) cluster.NodeID {
 	return 0
 }
 
-// withoutRepeats returns the reasons of the member owner, except those that were printed
-// already or that another reason explains better. links holds the reasons of the survey, which
-// describe both ends of a connection.
+// withoutRepeats filters the reasons reported by the member whose ID is owner. It drops a
+// reason that was already printed or that a more informative reason covers. links holds the
+// connection problems found by comparing all members' reports.
 func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason) []event.Reason {
 	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == "no_quorum_reachable" })
 	return slices.DeleteFunc(slices.Clone(reasons), func(r event.Reason) bool {
@@ -115,8 +116,8 @@ func aboutLink(r event.Reason) bool {
 	return r.Code == "peer_unreachable" || r.Code == "one_way_link" || r.Code == "link_down"
 }
 
-// notAsked returns a line that names the members that did not respond, or "". It omits those
-// whose silence a reason explains.
+// notAsked returns a line that names the members that did not respond, or "". A member is
+// omitted if the rest of the output already explains its silence.
 func notAsked(why server.WhyAnswer) string {
 	if why.Survey == nil {
 		if why.LeaderErr != "" {

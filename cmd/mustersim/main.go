@@ -103,7 +103,8 @@ func (o options) one() error {
 	return nil
 }
 
-// work runs every stride-th seed and prints one line of JSON for each.
+// work simulates the seeds o.first, o.first+o.stride, and so on, and writes each result to
+// w as a line of JSON.
 func (o options) work(w io.Writer) error {
 	begun := time.Now()
 	enc := json.NewEncoder(w)

@@ -66,7 +66,8 @@ func (s *summary) print(w io.Writer) {
 	fmt.Fprintf(w, "%9d  runs had no leader within four election timeouts of the last fault\n", s.late)
 }
 
-// minSeeds is the number of runs below which missing events are not an error.
+// minSeeds is the number of runs after which every event in [sim.ExpectedEvents] must have
+// occurred.
 const minSeeds = 1000
 
 // verdict returns an error if some events occurred too rarely, or if too many

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/discovery"
 )
 
-// Subject is the provider to be tested and its source. Each part of the test uses a new one.
+// Subject is a provider under test, with functions that control its source of addresses.
+// Each subtest uses a new Subject.
 type Subject struct {
 	Provider discovery.Provider
 	// Self is the node's own address, which is passed to Find. Default "127.0.0.1:2380".
@@ -69,7 +70,8 @@ func testFinds(t *testing.T, s Subject) {
 	r.end()
 }
 
-// testEnds ends the context at different times, also during an attempt.
+// testEnds checks that Find returns whenever its context is cancelled, even during a
+// lookup.
 func testEnds(t *testing.T, s Subject) {
 	for _, after := range []time.Duration{0, time.Millisecond, 20 * time.Millisecond, 300 * time.Millisecond} {
 		r := start(t, s)

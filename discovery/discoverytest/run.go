@@ -134,7 +134,8 @@ func (r *run) untilFound(want []string) {
 	})
 }
 
-// breakAndMend breaks and mends the source while Find runs.
+// breakAndMend makes the provider's source of addresses fail and then recover while Find
+// runs.
 func (r *run) breakAndMend(s Subject) {
 	r.t.Helper()
 	r.mu.Lock()
@@ -145,7 +146,8 @@ func (r *run) breakAndMend(s Subject) {
 	r.mend(s)
 }
 
-// mend mends the source and expects a new report with all wanted addresses.
+// mend repairs the provider's source of addresses, and waits for a new report with all
+// addresses in s.Want.
 func (r *run) mend(s Subject) {
 	r.t.Helper()
 	r.mu.Lock()
@@ -188,7 +190,7 @@ func (r *run) checkNoGoroutines() {
 	r.t.Errorf("goroutines are left after Find has returned:\n%s", left)
 }
 
-// goroutines returns the stacks of all goroutines with the label mark.
+// goroutines returns the stacks of all goroutines whose pprof label has the given value.
 func goroutines(mark string) string {
 	var b bytes.Buffer
 	if err := pprof.Lookup("goroutine").WriteTo(&b, 1); err != nil {

@@ -25,8 +25,8 @@ import (
 // DefaultPort is the default port for peers.
 const DefaultPort = 2380
 
-// Service is the prefix of the names of SRV records. A port of a Kubernetes service has such a
-// record if it is called muster-peer.
+// Service is the prefix of the names of SRV records. A port of a Kubernetes service has
+// such a record if the port is named muster-peer.
 const Service = "_muster-peer._tcp"
 
 // Resolver looks up names. [net.Resolver] implements it.
@@ -37,7 +37,8 @@ type Resolver interface {
 
 // Provider looks up one name.
 type Provider struct {
-	// Name to look up. Required. With SRV, [Service] is added, unless Name begins with _.
+	// Name is the DNS name to look up. Required. If SRV is set, [Service] is prepended, unless
+	// Name begins with an underscore.
 	Name string
 	// Port of all the addresses. Default [DefaultPort]. Not used with SRV.
 	Port uint16
@@ -54,8 +55,8 @@ type Provider struct {
 	Timeout time.Duration
 }
 
-// Pace is the pause between two lookups. It starts with Min and doubles up to Max. After a new
-// result it is Min again.
+// Pace is the pause between two lookups. It starts with Min and doubles up to Max. The
+// pause is reset to Min when the result changes.
 type Pace struct{ Min, Max time.Duration }
 
 var _ discovery.Provider = (*Provider)(nil)

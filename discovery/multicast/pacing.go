@@ -36,8 +36,8 @@ func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func()
 	}
 }
 
-// wait sleeps until the given time, or until ctx ends. It polls changed, unless that is
-// nil, and returns true early if changed returns true.
+// wait sleeps until the given time or until ctx ends. Meanwhile it polls the callback, if
+// not nil, and returns true as soon as the callback does.
 func wait(ctx context.Context, until time.Time, changed func() bool) bool {
 	for {
 		left := time.Until(until)

@@ -101,8 +101,8 @@ func text(i mdns.ServiceInstance, key string) string {
 // Find reports an error. One miss may be just a lost packet.
 const maxUnheard = 2
 
-// unheardError returns the error for a network without multicast. Normally a node also receives
-// its own packets.
+// unheardError returns the error to report when this node doesn't receive its own
+// announcements, which suggests that multicast doesn't work.
 func (s *session) unheardError() error {
 	return fmt.Errorf("multicast: this node did not hear its own announcement on %v in %v: multicast seems to be blocked; allow UDP port 5353 and the groups 224.0.0.251 and ff02::fb in the firewall, or find peers another way", s.on, s.listen)
 }
@@ -113,7 +113,8 @@ func (s *session) changed() bool {
 	return !s.on.equal(now)
 }
 
-// announce opens conn, or opens it again if the interfaces have changed.
+// announce starts answering mDNS queries by opening s.conn. It reopens s.conn if the
+// network interfaces have changed.
 func (s *session) announce() error {
 	now, err := usableLinks(s.wanted)
 	if s.conn != nil && s.on.equal(now) {
@@ -179,7 +180,8 @@ func listen() (*ipv4.PacketConn, *ipv6.PacketConn, error) {
 	return c4, c6, nil
 }
 
-// listenUDP opens a port that other programs can use too, because addr is a multicast address.
+// listenUDP listens on the multicast address addr. Other programs can listen on the same
+// port.
 func listenUDP(network, addr string) (*net.UDPConn, error) {
 	a, err := net.ResolveUDPAddr(network, addr)
 	if err != nil {

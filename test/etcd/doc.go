@@ -1,16 +1,14 @@
-// Package etcd is empty: the module holds the tests that hold muster to etcd's
-// behaviour with the real things, etcd's server, clients and tools, so that
-// they stay out of muster's own dependencies.
+// Package etcd is empty. Its module tests muster's compatibility with etcd, using etcd's
+// real server, clients and tools. The module is separate so that muster does not depend on
+// those programs.
 //
-//   - differential: the same seeded random requests to an etcd and to a
-//     muster, every answer compared.
-//   - clients: the packages beside etcd's client, and its recipes.
-//   - ctl: etcdctl's commands, and what they print.
-//   - flags: etcd's flags, by its own help.
-//   - migration: snapshots and live moves between etcd and muster.
-//   - robustness: histories with killed members, judged by the validators of
-//     etcd's own robustness tests.
+//   - differential: compares the responses of etcd and muster to random requests.
+//   - clients: tests the libraries and recipes built on etcd's client.
+//   - ctl: compares the output of etcdctl commands.
+//   - flags: checks the flags that etcd's help lists.
+//   - migration: moves data between etcd and muster, by snapshot and live.
+//   - robustness: kills members and checks the histories with etcd's validators.
 //
-// The tests of Kubernetes' storage layer are in kubernetes, a module again, and
-// a whole kube-apiserver on members in apiserver, another.
+// Two directories are modules of their own: kubernetes runs the tests of Kubernetes'
+// storage layer, and apiserver runs a real kube-apiserver.
 package etcd

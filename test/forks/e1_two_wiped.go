@@ -53,8 +53,8 @@ func (st *runner) e1(dir string) {
 	st.end("no second cluster was founded, and the survivor's data is intact")
 }
 
-// checkWaitsFor checks that a node without a cluster reports that it waits for
-// absent, and for none of the nodes in up.
+// checkWaitsFor checks the output of `muster why` on n, which has no cluster yet. The
+// output must name the stopped node (absent) and must not name any running node (up).
 func (st *runner) checkWaitsFor(n, absent *node, up ...*node) {
 	if st.sys != musterSystem {
 		return
@@ -82,8 +82,9 @@ func (st *runner) stopAll() {
 	st.did("stop all of them (SIGTERM)")
 }
 
-// checkWiped reports a fault if nodes that lost their disks serve requests
-// without the acknowledged keys, or belong to another cluster.
+// checkWiped records a fault if a wiped node in ns reports a cluster ID other than id, or
+// serves a read that lacks acknowledged keys. The parameter all is the number of
+// acknowledged keys. If write is true, checkWiped also tries a put on each node.
 func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 	for _, n := range ns {
 		if st.hasExited(n) {
@@ -106,8 +107,8 @@ func (st *runner) checkWiped(id uint64, all int, write bool, ns ...*node) {
 	}
 }
 
-// checkSurvivor reports whether the node is in its original cluster and has all
-// keys.
+// checkSurvivor reports whether n is still in the cluster with the given ID and has every
+// acknowledged key. The parameter all is the number of acknowledged keys.
 func (st *runner) checkSurvivor(n *node, id uint64, all int) bool {
 	if st.hasExited(n) {
 		return false

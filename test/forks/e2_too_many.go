@@ -16,8 +16,8 @@ const (
 	e2Refusal = "too_many_eligible"
 )
 
-// e2 starts six blank nodes that expect 3 founders. Each lists all six in a
-// different order.
+// e2 starts six nodes with empty disks, each configured to found a cluster of three. Each
+// node lists all six addresses in a different order.
 func (st *runner) e2(dir string) {
 	st.make(dir, e2Nodes)
 	first := st.nodes[0]
@@ -61,8 +61,8 @@ func (st *runner) e2(dir string) {
 	}
 }
 
-// e2Listed is the same scenario for a system in which the founders must be
-// listed by name.
+// e2Listed is the variant of scenario e2 for etcd, whose initial members must be listed by
+// name.
 func (st *runner) e2Listed() {
 	for i, n := range st.nodes {
 		n.args = st.sys.args(n, rotated(st.nodes, i))

@@ -12,9 +12,9 @@ const (
 	e3Apart  = 3 * time.Second // time between the starts of two nodes
 )
 
-// e3 stops c, writes 20 keys, stops all nodes, wipes b, and starts only b and
-// c. It does this twice, because two nodes never start at exactly the same
-// moment.
+// e3 runs a scenario on the members a, b and c: stop c, write 20 keys, stop all members,
+// wipe b, and restart only b and c. The scenario runs twice, once for each order of
+// starting b and c.
 func (st *runner) e3(dir string) {
 	st.e3Round(filepath.Join(dir, "1"), "c", "b")
 	for _, n := range st.nodes {

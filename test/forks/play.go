@@ -17,13 +17,14 @@ import (
 // timeout limits the wait for everything that must happen.
 const timeout = time.Minute
 
-// pace says how long to check that something does not happen.
+// pace holds how long a scenario observes the cluster before concluding that nothing goes
+// wrong.
 type pace struct {
 	watching time.Duration // while members are missing
 	settling time.Duration // after the last one has come back
 }
 
-// thorough waits for many election timeouts of both systems.
+// thorough is a pace that lasts for many election timeouts of both etcd and muster.
 var thorough = pace{watching: 12 * time.Second, settling: 20 * time.Second}
 
 // runner runs one scenario.
@@ -175,8 +176,8 @@ func count(keys map[string]string, prefix string, n int) int {
 	return there
 }
 
-// why returns what the node waits for, as `muster why` prints it and as reasons. Both
-// are empty for etcd, which has no such command, and if the node doesn't run.
+// why runs `muster why` against n and returns the output both as text and parsed. Both
+// results are empty if n is an etcd node or is not running.
 func (st *runner) why(n *node) (string, []event.Reason) {
 	if st.sys != musterSystem || !n.Running() {
 		return "", nil

@@ -114,8 +114,8 @@ func (t *recorder) fault(format string, args ...any) {
 	}
 }
 
-// end sets the verdict: wrong if there were faults, and otherwise right for the
-// given reasons.
+// end sets the scenario's verdict: Wrong if a fault was recorded, and otherwise Right, with
+// the arguments as the explanation.
 func (t *recorder) end(because ...string) {
 	t.verdict(Right, because...)
 	if len(t.faults) > 0 {

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// outcome is the result of one killer.
+// outcome is the result of running one check (a go test or a simulation) against a mutant.
 type outcome struct {
 	layer  string
 	killed bool
@@ -25,9 +25,9 @@ type outcome struct {
 	took   time.Duration
 }
 
-// try runs the killers until one fails, which kills the mutant. It returns the
-// outcome of that one. If the mutant survives, or with opt.all, it returns all
-// outcomes.
+// try runs the mutant's checks in order until a check fails, which kills the mutant, and
+// returns only that check's outcome. If no check fails, or if opt.all is set, try runs
+// every check and returns all outcomes.
 func (m *mutant) try(ctx context.Context, opt options) []outcome {
 	dir, err := os.MkdirTemp("", "mutant-")
 	if err != nil {
@@ -55,8 +55,8 @@ func (m *mutant) try(ctx context.Context, opt options) []outcome {
 	return out
 }
 
-// overlay writes the edited files, and the JSON file for go build -overlay. It
-// returns the path of the latter.
+// overlay writes the mutated source files to dir, and returns the path of a JSON file that
+// lists them for go build -overlay.
 func (m *mutant) overlay(dir string) (string, error) {
 	root, err := os.Getwd()
 	if err != nil {
@@ -85,8 +85,9 @@ func (m *mutant) overlay(dir string) (string, error) {
 
 var errSurvived = errors.New("SURVIVED")
 
-// run runs the killer and returns the test or seed that failed. The error is
-// errSurvived if none did, or says why the killer could not run.
+// run runs the check k on the mutated code and returns the name of the failing test or
+// seed. It returns errSurvived if the check passed, and another error if the check could
+// not run.
 func (k killer) run(ctx context.Context, dir, overlay string, verbose bool) (by string, err error) {
 	if k.layer == "sim" {
 		return k.simulate(ctx, dir, overlay, verbose)
@@ -153,8 +154,9 @@ func readTests(out []byte) (r tests) {
 // simFailed matches the line that cmd/mustersim prints for a failed seed.
 var simFailed = regexp.MustCompile(`(?m)\bFAIL seed (\d+): (.*)$`)
 
-// simulate runs the simulator with the killer's number of seeds. It uses one
-// process, so that the result is the same each time.
+// simulate runs the simulator on the mutated code, for as many seeds as k specifies, and
+// describes the seed that failed. It uses a single process, so that the result is
+// reproducible.
 func (k killer) simulate(ctx context.Context, dir, overlay string, verbose bool) (by string, err error) {
 	sim := filepath.Join(dir, "mustersim")
 	if out, err := execute(ctx, verbose, "go", "build", "-overlay="+overlay, "-o", sim, "./cmd/mustersim"); err != nil {

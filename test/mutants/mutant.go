@@ -41,7 +41,7 @@ type killer struct {
 	args  []string
 }
 
-// layers are the possible kinds of killers, from the cheapest to the most
+// layers lists the kinds of tests that can detect a mutant, from the cheapest to the most
 // expensive.
 var layers = []string{"unit", "explore", "crash", "scenario", "sim", "process"}
 

@@ -50,14 +50,15 @@ func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Windo
 	return collect(workers, window), nil
 }
 
-// edges holds the readings at the start and the end of a window.
+// edges holds the resource usage at the start and at the end of the measured period.
 type edges struct {
 	length                    time.Duration
 	before, after             Usage // of the serving processes
 	ownCPUBefore, ownCPUAfter time.Duration
 }
 
-// observe waits for the warm-up and then measures the window.
+// observe waits for the warm-up, sets counting to true for p.Duration, and returns the
+// resource usage before and after that period.
 func observe(ctx context.Context, p Plan, counting *atomic.Bool, usage func() (Usage, error)) (e edges, err error) {
 	if err = pause(ctx, p.WarmUp); err != nil {
 		return

@@ -10,7 +10,7 @@ import (
 	"text/tabwriter"
 )
 
-// Sample is one measured window of one system.
+// Sample is one measurement of one system.
 type Sample struct {
 	System  string `json:"system"`
 	Clients int    `json:"clients"`
@@ -20,9 +20,9 @@ type Sample struct {
 	Note string `json:"note,omitempty"` // anything unusual, such as a change of leader
 }
 
-// Report holds all samples of a run. Ratios are calculated between windows of the
-// same round, which were measured shortly after each other, and their median is
-// shown. So a slow phase of the machine affects both systems.
+// Report holds all samples of a run. It compares systems round by round and shows the
+// median of the ratios. The samples of a round are close in time, so a temporary slowdown
+// of the machine affects both systems.
 type Report struct {
 	About   About    `json:"about"`
 	Title   string   `json:"title,omitempty"`
@@ -129,7 +129,7 @@ func (r *Report) writeNotes(w io.Writer) {
 	}
 }
 
-// cells returns the groups in the order in which they were measured.
+// cells returns the table's groups of rows, in the order in which they were measured.
 func (r *Report) cells() []cell {
 	var cs []cell
 	for _, s := range r.Samples {
@@ -150,7 +150,8 @@ func (r *Report) of(c cell, system string) []Sample {
 	return ss
 }
 
-// ratios returns the ratio of the subject to the peer for each round that has both.
+// ratios returns, for each round of c, the metric f of the system r.Subject divided by the
+// same metric of the system peer. It skips rounds that lack either value.
 func (r *Report) ratios(c cell, peer string, f func(Window) float64) []float64 {
 	var qs []float64
 	for _, a := range r.of(c, r.Subject) {

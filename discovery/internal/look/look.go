@@ -15,9 +15,10 @@ import (
 	"github.com/musterhq/muster/internal/address"
 )
 
-// Pace is the pause between two lookups. It starts with Min and doubles up to Max. After a new
-// result it is Min again. Each pause is up to a quarter shorter or longer at random, so that
-// nodes that were started together don't continue to ask at the same time.
+// Pace is the pause between two lookups. It starts with Min and doubles up to Max. The
+// pause is reset to Min when the result changes. Each pause is up to a quarter shorter or
+// longer at random, so that nodes that were started together don't continue to ask at the
+// same time.
 type Pace struct {
 	Min, Max time.Duration
 }

@@ -23,8 +23,9 @@ const Modes = int(modes)
 
 func (m Mode) String() string { return [...]string{"none", "all", "prefix", "random", "torn"}[m] }
 
-// Crash returns the disk as it may be after a power failure now. Everything in the
-// image is durable. It has no open files, no locks and no hook.
+// Crash returns a copy of the file system as it might be after a power failure at this
+// moment. Everything in the copy is durable. The copy has no open files, no locks and no
+// hook.
 func (f *FS) Crash(mode Mode, seed uint64) *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -107,8 +108,8 @@ func (c *crasher) names(n *node) []dirent {
 	return list
 }
 
-// survives reports whether a change of names survives. The answer is the same for
-// both directories of a rename.
+// survives reports whether the unsynced directory change with the given ID survives the
+// crash. Both halves of a rename get the same result.
 func (c *crasher) survives(id int64) bool {
 	switch c.mode {
 	case None:
@@ -199,9 +200,9 @@ type Image struct {
 	Name string // which it is: the Mode and the seed, or "killed"
 }
 
-// Images returns several states that the disk could be in after a crash now: one each
-// for the modes None and All, up to draws random ones for each other mode, and last the
-// result of [FS.Kill].
+// Images returns several states that the disk could be in after a crash at this moment: one
+// each for the modes None and All, random states for each other mode, and finally the
+// result of [FS.Kill]. The parameter draws limits the number of random states per mode.
 func (f *FS) Images(seed uint64, draws int) []Image {
 	var images []Image
 	seen := map[string]bool{}

@@ -107,8 +107,9 @@ func Faults(n int) []Fault {
 	return all
 }
 
-// FailAt makes only operation n fail. It replaces any hook. The returned function
-// returns that operation, or nil if it has not happened.
+// FailAt replaces the hook so that operation number n fails with the given fault. It
+// returns a function that reports the failed operation, or nil if operation n has not been
+// reached.
 func (f *FS) FailAt(n int, fault Fault) func() *Op {
 	var failed *Op
 	f.SetHook(func(op Op) error {

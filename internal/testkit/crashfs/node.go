@@ -21,7 +21,8 @@ type node struct {
 	durable []byte
 	writes  []write
 
-	// For a directory: the same for its entries, each list sorted by name.
+	// For a directory: its entries as a reader sees them and its entries on disk, both sorted
+	// by name, and the changes that are not synced yet.
 	names        []dirent
 	durableNames []dirent
 	changes      []change
@@ -39,9 +40,9 @@ type dirent struct {
 	node *node
 }
 
-// change is an unsynced change of names in a directory. Each entry of set gives a
-// name to a node, or removes the name if the node is nil. A rename within a
-// directory has two entries.
+// change is an unsynced change to a directory. Each element of the field set binds a name
+// to a node, or removes the name if the node is nil. A rename within a directory has two
+// elements.
 type change struct {
 	set []dirent
 	id  int64 // ascending over the whole FS
@@ -61,8 +62,8 @@ func lookup(list []dirent, name string) *node {
 	return nil
 }
 
-// bind returns list with the name of d referring to its node, or without the name
-// if the node is nil.
+// bind adds d to the sorted list, replacing any entry with the same name, and returns the
+// list. If d.node is nil, bind removes the entry instead.
 func bind(list []dirent, d dirent) []dirent {
 	i, ok := find(list, d.name)
 	switch {
@@ -77,7 +78,7 @@ func bind(list []dirent, d dirent) []dirent {
 	return slices.Insert(list, i, d)
 }
 
-// apply makes an unsynced change of names.
+// apply changes the entries of the directory n, and records c as not yet synced.
 func (n *node) apply(c change) {
 	for _, d := range c.set {
 		n.names = bind(n.names, d)

@@ -158,7 +158,8 @@ func (s *Etcd) apply(do func(*writing) (string, error)) (*Etcd, string) {
 	return &next, next.respond(text)
 }
 
-// do applies one request. p is the path of the transaction that contains it.
+// do applies one request and returns the response as text. p says which branch each
+// transaction takes.
 func (w *writing) do(r proto.Message, p path) (string, error) {
 	switch r := r.(type) {
 	case *pb.RangeRequest:

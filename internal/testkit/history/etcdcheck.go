@@ -30,8 +30,8 @@ func (r Request) operation() porcupine.Operation {
 	return porcupine.Operation{ClientId: r.Client, Input: r, Call: r.Call, Return: r.Return}
 }
 
-// etcdStore is the model of a whole store. The input of each operation also holds
-// its response.
+// etcdStore is the linearizability model of a whole store. Each operation's input is a
+// [Request], which includes the response, so porcupine's output value is unused.
 var etcdStore = porcupine.Model{
 	Init: func() any { return NewEtcd() },
 	Step: func(state, input, _ any) (bool, any) {

@@ -41,8 +41,7 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Fate says whether an operation was applied, as far as the client or the test
-// knows.
+// Fate says whether an operation was applied, was not applied, or has an unknown outcome.
 type Fate uint8
 
 const (
@@ -86,8 +85,8 @@ func (o Op) operation() porcupine.Operation {
 	return porcupine.Operation{ClientId: o.Client, Input: o, Call: o.Call, Return: o.Return}
 }
 
-// register is the model of one key. The input of each operation also holds its
-// result.
+// register is the linearizability model of one key. Each operation's input is an [Op],
+// which includes the result, so porcupine's output value is unused.
 var register = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, _ any) (bool, any) {
@@ -106,10 +105,9 @@ var register = porcupine.Model{
 	},
 }
 
-// Check returns an error unless the operations are linearizable. It ignores
-// operations that did not happen. It returns an error for an operation of
-// unknown fate, because the test can look it up in the log. It also returns an
-// error if the search for one key takes longer than patience.
+// Check returns an error unless the operations are linearizable. It ignores operations that
+// were not applied. An unknown outcome is an error: the caller must first resolve it from
+// the Raft log. Check also fails if the search for one key exceeds the timeout patience.
 func Check(ops []Op, patience time.Duration) error {
 	ops, err := happened(ops)
 	if err != nil {
@@ -134,8 +132,8 @@ type recorded interface {
 	operation() porcupine.Operation
 }
 
-// happened returns the operations that happened, in the order of their calls. It
-// returns an error if the fate of one is unknown.
+// happened returns the operations that were applied, ordered by call time. It returns an
+// error if any operation's outcome is unknown.
 func happened[T recorded](all []T) (ops []T, err error) {
 	for _, o := range all {
 		switch o.fate() {
@@ -149,8 +147,8 @@ func happened[T recorded](all []T) (ops []T, err error) {
 	return ops, nil
 }
 
-// maxShown is the maximum number of operations in an error. It shows the last
-// ones.
+// maxShown limits how many operations an error message lists. Earlier operations are
+// omitted.
 const maxShown = 30
 
 // check returns an error unless the operations are linearizable under the model. The

@@ -71,9 +71,8 @@ func (p *Ports) Release() {
 // portRange is a range of ports, including both ends.
 type portRange struct{ low, high int }
 
-// ephemeral returns the ports that the kernel uses for outgoing connections.
-// Where it can't be read, it returns the default of Linux and the range of IANA
-// together.
+// ephemeral returns the ports that the kernel uses for outgoing connections. If the
+// kernel's setting can't be read, the result covers both Linux's default range and IANA's.
 func ephemeral() portRange {
 	r := portRange{32768, 65535}
 	b, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range")
@@ -86,12 +85,12 @@ func ephemeral() portRange {
 	return r
 }
 
-// lowest is above the ports of most well-known services.
+// lowest is the lowest port to try. Most well-known services use ports below it.
 const lowest = 10000
 
-// candidates returns the ports to try, in order: first those outside the
-// ephemeral range. Each call starts at a random port, because several processes
-// may search at the same time.
+// candidates returns the ports to try, in order: ports outside the given ephemeral range
+// come first. Each call starts at a random port, because several processes may search at
+// the same time.
 func candidates(taken portRange) []int {
 	var outside, inside []int
 	for port := lowest; port <= 65535; port++ {

@@ -38,8 +38,8 @@ func changeIn(e *raftpb.Entry) (c wire.Change, ok bool) {
 	return c, err == nil
 }
 
-// between returns the change that was committed after the last seen membership, up
-// to an index. It returns false unless there is exactly one.
+// between returns the membership change committed at a log index in (t.latestAt, at]. ok is
+// false unless that range has exactly one change.
 func (t *checker) between(at uint64) (one wire.Change, ok bool) {
 	n := 0
 	for i := t.latestAt + 1; i <= at; i++ {
@@ -52,7 +52,8 @@ func (t *checker) between(at uint64) (one wire.Change, ok bool) {
 	return one, n == 1
 }
 
-// checkChange checks a change of the membership against the rules of the roster.
+// checkChange checks that the membership change c, committed at the given log index, obeys
+// the rules for adding, promoting and removing members.
 func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, after *cluster.Membership) {
 	w := p.node.w
 	old, now := len(before.Voters()), len(after.Voters())
@@ -86,8 +87,8 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	}
 }
 
-// checkNames checks that no two members have the same name. The exception is a node
-// that replaces its own wiped predecessor, and only one of these votes.
+// checkNames checks that no two members have the same name. A wiped member and its
+// replacement may share a name, but must not both be voters.
 func (t *checker) checkNames(w *World, at uint64, m *cluster.Membership) {
 	for _, a := range m.Members {
 		b, ok := m.Member(a.Replaces)

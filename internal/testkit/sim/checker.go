@@ -78,8 +78,8 @@ func sumOf(e *raftpb.Entry) uint64 {
 	return h.Sum64()
 }
 
-// appending checks that logs match, and that no member overwrites an entry that an
-// earlier term committed.
+// appending checks the entries that p is about to append: they must satisfy Raft's Log
+// Matching property, and must not overwrite an entry committed in an earlier term.
 func (t *checker) appending(p *process, j member.AppendJob) {
 	w := p.node.w
 	if p.node.givenUp {
@@ -212,9 +212,9 @@ func (t *checker) changed(p *process, v *member.View) {
 	}
 }
 
-// oneCluster checks that there is only one cluster. A founder may lose its disk
-// before it tells anybody about the cluster that it founded. That cluster never had
-// a quorum, so another one may be founded.
+// oneCluster checks that all members report the same cluster ID. There is one exception: if
+// a node founds a cluster and loses its disk before telling any peer, that cluster never
+// had a quorum, and a second cluster may be founded.
 func (t *checker) oneCluster(p *process, s *cluster.Status) {
 	w, id := p.node.w, s.ClusterID
 	if s.Leader != 0 {
@@ -277,7 +277,8 @@ func (t *checker) membership(p *process, at uint64, m cluster.Membership) {
 	}
 }
 
-// identity checks that an incarnation belongs to one disk.
+// identity checks that no two nodes have the same incarnation (the random ID of a data
+// directory), unless the simulation copied the disk.
 func (t *checker) identity(w *World, n *node, id wire.Identity) {
 	if n.twin != nil {
 		return // a copied disk has two nodes
@@ -288,8 +289,8 @@ func (t *checker) identity(w *World, n *node, id wire.Identity) {
 	t.owners[id.Incarnation] = n
 }
 
-// arrived checks that raft receives no message from another cluster or for another
-// node.
+// arrived checks a Raft message delivered to the process far. The message's destination,
+// cluster ID and generation must all match that process.
 func (t *checker) arrived(far *process, from wire.Identity, to cluster.NodeID, id cluster.ClusterID, generation uint64) {
 	w := far.node.w
 	switch mine := far.view.Status.ClusterID; {

@@ -34,7 +34,7 @@ type attempt struct {
 	over   bool
 	before uint64 // for a read: highest committed index when it was sent
 
-	// For etcd-compatible stores:
+	// These fields are used only in runs with the etcd-compatible store.
 	req    proto.Message // nil if cmd is the encoded command
 	reply  kv.Reply
 	answer string // response as formatted by history.Answer
@@ -131,7 +131,7 @@ func (a *attempt) command() []byte {
 	return command{Op: a.op.ID, Kind: a.op.Kind, Key: a.op.Key, Value: a.op.Value, Old: a.op.Old}.encode()
 }
 
-// end ends the operation for its client.
+// end completes the operation with the outcome f.
 func (a *attempt) end(f history.Fate) {
 	if a.over {
 		return
@@ -165,7 +165,8 @@ func (a *attempt) Finish(r statemachine.Result, err error) {
 	a.end(history.Happened)
 }
 
-// read completes a linearizable read, which may be answered at the given index.
+// read completes a linearizable read. It fails the run if the given read index is lower
+// than the commit index at the time the read was sent.
 func (a *attempt) read(index uint64) {
 	if a.over {
 		return
@@ -225,8 +226,8 @@ func sortedAttempts(m map[uint64]*attempt) []*attempt {
 	return slices.SortedFunc(maps.Values(m), func(a, b *attempt) int { return cmp.Or(cmp.Compare(a.op.ID, b.op.ID), cmp.Compare(a.seq, b.seq)) })
 }
 
-// history returns what clients saw. The log decides about operations with an
-// unknown outcome.
+// history returns the operations as the clients saw them. It resolves unknown outcomes by
+// looking the operations up in the committed log.
 func (c *clients) history(t *checker) []history.Op {
 	var ops []history.Op
 	for _, a := range c.ops {

@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Events that a run counts when they occur, see [World.saw]. Those declared with
-// expect must occur in some of a thousand runs: otherwise the simulations have too
-// few faults to find anything.
+// These are the events that a run counts, see [World.saw]. An event created by the function
+// expect must occur at least once in a thousand runs, to show that the faults are severe
+// enough to reveal bugs.
 var (
 	leaderDied           = expect("a leader died")
 	leaderDiedInJoint    = expect("a leader died in a joint configuration")
@@ -135,7 +135,8 @@ func (w *World) countEvent(p *process, e event.Event) {
 	}
 }
 
-// countDeath counts the state in which a process has ended, and whether the quorum is lost.
+// countDeath updates the event counters when p exits, according to p's state and to whether
+// the cluster has lost its quorum.
 func (w *World) countDeath(p *process) {
 	v := p.view
 	if v == nil {

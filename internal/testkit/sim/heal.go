@@ -49,8 +49,8 @@ func (w *World) heal() {
 	w.await(settleTime, func() string { return cmp.Or(w.leasesLeft(), w.settled()) }) // a lease may have been granted late
 }
 
-// await runs the simulation until cond returns "", and fails if that takes longer
-// than most.
+// await runs the simulation until cond returns "", and fails if that takes longer than the
+// given duration.
 func (w *World) await(most instant, cond func() string) {
 	until := w.now + most
 	why := ""
@@ -68,8 +68,9 @@ func (w *World) await(most instant, cond func() string) {
 	}
 }
 
-// updateSeeds restarts nodes that know no leader and whose seeds have all moved or
-// gone, with current addresses. Only an operator can repair that.
+// updateSeeds acts as an operator who repairs outdated seed lists. If a node knows no
+// leader and none of its seeds responds, the node is killed, to restart with the current
+// addresses.
 func (w *World) updateSeeds() {
 	for _, n := range w.nodes {
 		served := slices.ContainsFunc(n.seeds, func(seed string) bool { return seed != n.host && w.serves(seed) })
@@ -149,7 +150,8 @@ func (w *World) settled() string {
 	return w.unfinished(l)
 }
 
-// unsettled returns how a node differs from a healthy member, or "".
+// unsettled describes why n is not yet a healthy member, or returns "" if it is healthy. l
+// is the leader.
 func (w *World) unsettled(n *node, l *process) string {
 	switch p := n.proc; {
 	case p == nil || !p.alive():
@@ -178,7 +180,7 @@ func (w *World) unsettled(n *node, l *process) string {
 	return ""
 }
 
-// known reports whether the members have the process's current address, zone and
+// known reports whether the membership of the leader l has p's current address, zone and
 // name.
 func (p *process) known(l *process) bool {
 	m, _ := l.view.Membership.Member(p.self.NodeID)
@@ -207,8 +209,8 @@ func (w *World) String() string {
 	return b.String()
 }
 
-// unfinished returns what the cluster still has to change by itself after all
-// faults have ended, or "".
+// unfinished describes an automatic change that the leader l still has to make, or returns
+// "" if no change remains.
 func (w *World) unfinished(l *process) string {
 	m := &l.view.Membership
 	if m.Policy.Paused != "" {
@@ -239,8 +241,9 @@ func (w *World) unfinished(l *process) string {
 	return cmp.Or(w.checkVoterCount(m), w.checkZones(l, m), w.checkLeaderZone(l, m), w.checkNoPlan(l))
 }
 
-// checkVoterCount checks the number of voters. Two members that founded a cluster together
-// both vote until there is a third.
+// checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise
+// describes the mismatch. Two voters are allowed when the target is one, because both
+// founders of a two-member cluster vote.
 func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
 	if pair := voters == 2 && want == 1; voters < want || voters > max(want, floor+1-floor%2) && !pair {
@@ -249,9 +252,9 @@ func (w *World) checkVoterCount(m *cluster.Membership) string {
 	return ""
 }
 
-// checkZones returns a fault if moving a vote to another member would distribute the votes
-// better over the zones. Two voters keep their votes, because the cluster would lose its
-// quorum if the new voter failed.
+// checkZones describes the problem if swapping a voter with a learner would spread the
+// voters better over the zones, and otherwise returns "". A cluster with two voters is
+// exempt, because it would lose its quorum if the new voter failed.
 func (w *World) checkZones(l *process, m *cluster.Membership) string {
 	if len(m.Voters()) == 2 {
 		return ""
@@ -273,7 +276,8 @@ func (w *World) checkZones(l *process, m *cluster.Membership) string {
 	return ""
 }
 
-// checkLeaderZone checks that no other voter is in a preferred zone for the leader.
+// checkLeaderZone describes the problem if the policy's LeaderZones ranks another voter's
+// zone above the zone of the leader l. Otherwise it returns "".
 func (w *World) checkLeaderZone(l *process, m *cluster.Membership) string {
 	zones := m.Policy.Or(w.plan.policy).LeaderZones
 	rank := func(x cluster.Member) int {
@@ -291,7 +295,8 @@ func (w *World) checkLeaderZone(l *process, m *cluster.Membership) string {
 	return ""
 }
 
-// checkNoPlan checks that the roster plans no further change.
+// checkNoPlan returns "" if the leader l plans no further membership change, and otherwise
+// describes the problem.
 func (w *World) checkNoPlan(l *process) string {
 	f, err := l.m.Forecast("")
 	switch {

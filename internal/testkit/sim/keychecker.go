@@ -32,7 +32,8 @@ func newKeyChecker(w *World) keyChecker {
 	return keyChecker{w: w, now: history.NewEtcd(), noted: map[int64]int64{}, ended: map[int64]instant{}, until: map[int64]instant{}, revoked: map[int64]bool{}}
 }
 
-// The first byte of kv's commands; they are on disk, and never change.
+// The opcodes of package kv: the first byte of each command. They are stored on disk, so
+// they never change.
 const (
 	opPut = 1 + iota
 	opDeleteRange
@@ -78,8 +79,8 @@ func (t *keyChecker) do(r proto.Message) string {
 	return answer
 }
 
-// decode returns the request in a command, and the leader's term if a leader sent
-// it.
+// decode returns the request encoded in cmd, or nil if cmd is invalid. If cmd revokes an
+// expired lease, term is the term of the leader that proposed it; otherwise term is 0.
 func decode(cmd []byte) (r proto.Message, term uint64) {
 	body := cmd[1:]
 	switch cmd[0] {
@@ -105,7 +106,8 @@ func decode(cmd []byte) (r proto.Message, term uint64) {
 	return r, term
 }
 
-// note applies a leader's checkpoint of the remaining times of leases.
+// note applies a lease checkpoint command, which records remaining TTLs, to the model. It
+// returns the expected response.
 func (t *keyChecker) note(body []byte) string {
 	term, seq := binary.BigEndian.Uint64(body), binary.BigEndian.Uint64(body[8:])
 	var r pb.LeaseCheckpointRequest

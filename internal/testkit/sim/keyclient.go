@@ -23,8 +23,8 @@ func (c *clients) request(client int, p *process) {
 	c.ask(client, p, r, nil)
 }
 
-// ask sends a request. When it ends, ask calls done or, if that is nil, lets the
-// client go on.
+// ask sends the request r to p. When the request completes, the callback done is called. If
+// done is nil, the client's next operation is scheduled instead.
 func (c *clients) ask(client int, p *process, r proto.Message, done func(*attempt)) *attempt {
 	a := c.attempt(client, p)
 	a.req, a.done, a.op.Kind = r, done, history.Put
@@ -62,7 +62,8 @@ func encode(r proto.Message) []byte {
 	return cmd
 }
 
-// requests is like history, for the clients of an etcd-compatible store.
+// requests returns the etcd requests and responses as the clients saw them, for the
+// linearizability check.
 func (c *clients) requests(t *checker) []history.Request {
 	rs := slices.Clone(t.keys.own)
 	for i, o := range c.history(t) {
@@ -118,8 +119,8 @@ func (w *World) randomRange(key string) *pb.RangeRequest {
 	return r
 }
 
-// randomTxn returns a random transaction that writes only the given keys. It may
-// contain others.
+// randomTxn returns a random transaction that writes only the given keys. Transactions are
+// nested up to depth levels deep.
 func (w *World) randomTxn(keys *[]int, value []byte, depth int) *pb.TxnRequest {
 	t := &pb.TxnRequest{}
 	for range 1 + w.rng.IntN(2) {

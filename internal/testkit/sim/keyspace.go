@@ -68,7 +68,8 @@ func (k *keyspace) Open(dir string) (uint64, error) {
 	return s.Applied, k.load(s.Image, s.Applied)
 }
 
-// load replaces the store's data by a checkpoint.
+// load replaces the store's data by checkpoint number image, counted from 1. The second
+// argument is the checkpoint's log index.
 func (k *keyspace) load(image int, through uint64) error {
 	img := k.marker.w.images[image-1]
 	k.linked++
@@ -141,7 +142,8 @@ func (k *keyspace) Close() error { return k.store.Close() }
 
 func (k *keyspace) at() uint64 { return k.applied }
 
-// differs compares everything that a client or a new leader can see with the model.
+// differs compares the store's keys, compacted revision and leases with the checker's
+// model. It describes the first difference, or returns "".
 func (k *keyspace) differs(t *checker) string {
 	m := &t.keys
 	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
@@ -180,8 +182,8 @@ func (k *keyspace) get(a *attempt) bool {
 	return true
 }
 
-// numbered puts the number of a client's operation in front of a command, as 8
-// bytes. The number is 0 if no client sent the command.
+// numbered returns cmd prefixed with the operation number op, as 8 bytes. op is 0 for
+// commands that no client sent.
 func numbered(op int, cmd []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(op)), cmd...)
 }

@@ -16,8 +16,8 @@ const (
 	leaseTime       = 7 * second // timeout of a command about leases
 )
 
-// leaseKeeper counts the time of leases on a simulated member, as lessor.Keeper
-// does on a real one.
+// leaseKeeper tracks and expires leases on a simulated member, as lessor.Keeper does on a
+// real one.
 type leaseKeeper struct {
 	p      *process
 	k      *keyspace
@@ -28,7 +28,7 @@ type leaseKeeper struct {
 	confirming bool // a confirmation is in flight that no client waits for
 }
 
-// startLeaseKeeper starts counting leases if the process has an etcd-compatible
+// startLeaseKeeper starts tracking lease expiry if the process has an etcd-compatible
 // store.
 func (p *process) startLeaseKeeper() {
 	k, ok := p.machine.(*keyspace)
@@ -62,7 +62,9 @@ func (t *leaseKeeper) leads() (term uint64, leads bool) {
 	return term, leader == t.p.self.NodeID
 }
 
-// step does what lessor.Keeper does regularly. It sends one command at a time.
+// step does the periodic work of lessor.Keeper: a leader takes over the leases, revokes
+// expired leases and checkpoints TTLs. step does nothing while an earlier command is in
+// flight.
 func (t *leaseKeeper) step() {
 	if t.busy {
 		return
@@ -120,7 +122,8 @@ func (t *leaseKeeper) note() {
 	t.p.command(cmd, func(*attempt) { t.busy = false })
 }
 
-// command proposes a command that no client sent.
+// command proposes an internal command, such as a lease expiry, and calls done with the
+// result.
 func (p *process) command(cmd []byte, done func(*attempt)) {
 	a := &attempt{w: p.node.w, p: p, cmd: numbered(0, cmd), done: done}
 	a.op.Kind = history.Put
@@ -155,8 +158,8 @@ func (t *leaseKeeper) renew(id int64, answer func(lessor.Result)) {
 	})
 }
 
-// confirmAhead asks the quorum before the next renewal needs it, as lessor.Keeper
-// does.
+// confirmAhead has a quorum confirm this member's leadership in advance, so that the next
+// lease renewal need not wait. lessor.Keeper does this too.
 func (t *leaseKeeper) confirmAhead(term uint64) {
 	if !t.confirming && t.l.NeedsConfirmation(term) {
 		t.confirming = true

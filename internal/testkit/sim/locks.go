@@ -40,8 +40,8 @@ func (w *World) startLockClients() {
 	w.renewAtDeposed()
 }
 
-// renewAtDeposed lets the lock clients renew their leases at a member that doesn't
-// know yet that it has lost leadership, as long as there is one.
+// renewAtDeposed periodically looks for a deposed leader that still believes it leads, and
+// makes the lock clients send their lease renewals there.
 func (w *World) renewAtDeposed() {
 	w.after(50*millisecond, "lock clients at a deposed leader", func() {
 		if w.clients.stopped {
@@ -112,7 +112,7 @@ func (t *lockClient) grant(p *process) {
 // happened reports whether the request was carried out and not refused.
 func (a *attempt) happened() bool { return a.op.Fate == history.Happened && a.reply.Err == nil }
 
-// fence returns the condition that the lock still has this create revision.
+// fence returns a comparison that succeeds if the lock key's create revision equals token.
 func fence(token int64) *pb.Compare {
 	return &pb.Compare{Key: []byte(lockKey), Target: pb.Compare_CREATE, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: token}}
 }
@@ -181,7 +181,8 @@ func (t *lockClient) keep(id int64) {
 	})
 }
 
-// renew asks p to renew a lease. p asks the member that it knows as the leader.
+// renew sends a lease renewal to p, which forwards it to the member that p believes to be
+// the leader.
 func (t *lockClient) renew(p *process, id int64) {
 	w, asked, ttl := t.w, t.w.now, t.ttl
 	revoked := w.checker.keys.revoked[id]

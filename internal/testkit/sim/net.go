@@ -81,8 +81,8 @@ type ownRefusal struct{ r *wire.Refusal }
 func (e *ownRefusal) Error() string { return e.r.Error() }
 func (e *ownRefusal) Unwrap() error { return e.r }
 
-// greet performs the handshake of a connection, in which each side checks the
-// other's Hello.
+// greet simulates the handshake when p connects to addr: each side checks the other's
+// Hello. It returns the remote process and that process's Hello.
 func (x *network) greet(p *process, addr string, to cluster.NodeID, purpose wire.Purpose) (*process, wire.Hello, error) {
 	far := x.at(p, addr)
 	if far == nil || far.view == nil || p.view == nil {
@@ -159,7 +159,8 @@ func (p *process) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 	})
 }
 
-// serve delivers a request to a process and returns its response.
+// serve delivers req from p to the process far, and passes the response to the callback
+// end. The parameter mine is p's Hello. If either message is lost, end is not called.
 func (x *network) serve(p, far *process, mine wire.Hello, req wire.Request, end func(wire.Response, wire.Hello, error)) {
 	if x.chance(x.loss) {
 		return // the caller's timeout will end

@@ -58,8 +58,8 @@ func newNode(w *World, host string, mode formation.Mode, seeds []string) *node {
 // up reports whether a process is running.
 func (n *node) up() bool { return n.proc != nil }
 
-// start starts a process with the data on the disk. It is a failure if the process
-// refuses to start, except after a fault that explains it.
+// start starts a process from the data on the node's disk. If the process refuses to start
+// and no injected fault explains why, the run fails.
 func (n *node) start() {
 	if n.up() || n.gone {
 		return
@@ -166,7 +166,8 @@ func newProcess(n *node) *process {
 	}
 }
 
-// chance returns a random source that depends on the seed, the node and the boot.
+// chance returns a random source determined by the run's seed, the node's host, and how
+// often the node has started.
 func (n *node) chance() io.Reader {
 	return rand.NewChaCha8(key(n.w.seed, "disk "+n.host, uint64(n.boots)))
 }
@@ -233,8 +234,8 @@ func (p *process) tick() {
 // has not failed.
 func (p *process) alive() bool { return !p.dead && p.afterCrash == nil && p.why == nil }
 
-// input calls do after the time d, and then lets the member process what do passed to it.
-// what names the input in the transcript.
+// input schedules an input for the member: after the delay d it runs the callback, and then
+// lets the member process the input. The string labels the input in the transcript.
 func (p *process) input(what string, d instant, do func()) {
 	p.node.w.schedule(d, what, p, func() {
 		do()
@@ -242,8 +243,8 @@ func (p *process) input(what string, d instant, do func()) {
 	})
 }
 
-// settle ends the process if the last action made it fail or cut its power. It is
-// called after each action.
+// settle ends the process if its member has failed or its disk has lost power. It is called
+// after each scheduled action.
 func (p *process) settle() {
 	switch {
 	case p.dead:

@@ -48,8 +48,9 @@ func read(fs *crashfs.FS, name string, body any) {
 	}
 }
 
-// oldDisk returns a node, starting at the fault's, and an old copy of its disk that
-// all other members will recognise as old.
+// oldDisk returns a node and an earlier copy of its disk, chosen so that all other members
+// can detect that the copy is outdated. The search starts at node f.A. Both results are nil
+// if no such copy exists.
 func (w *World) oldDisk(f Fault) (*node, *image) {
 	for i := range w.nodes {
 		n := w.node(f.A + i)
@@ -66,10 +67,10 @@ func (w *World) oldDisk(f Fault) (*node, *image) {
 	return nil, nil
 }
 
-// recognisable reports whether muster can detect that an image is old. For this,
-// every other member must have recorded a later run of that disk, no other old copy
-// may be in use, and there must never have been a single voter, which could elect
-// itself without asking anybody.
+// recognisable reports whether muster can detect that img is an outdated copy of n's disk.
+// Three conditions must hold. Every other member has recorded a start of n that is later
+// than the copy. No other outdated copy is in use. The cluster never had a single voter,
+// which could elect itself without contacting a peer.
 func (w *World) recognisable(n *node, img image) bool {
 	t := &w.checker
 	id := img.inc.NodeID()
@@ -89,8 +90,8 @@ func (w *World) recognisable(n *node, img image) bool {
 	return true
 }
 
-// hasMet reports whether the node has durably recorded a run with this epoch or a
-// later one.
+// hasMet reports whether n's disk records contact with the member id at the given epoch or
+// later. A member's epoch increases when it restarts.
 func (n *node) hasMet(id cluster.NodeID, epoch uint64) bool {
 	if n == nil || n.stale || n.up() && !n.proc.alive() {
 		return false
@@ -153,9 +154,9 @@ func (w *World) move(f Fault) {
 	n.start()
 }
 
-// refusedAsOld handles a process that ended because the other members know a later
-// state of its disk. Its operator starts it once more, sees that it is refused
-// again, and then empties the disk.
+// refusedAsOld handles a process that exited because its peers detected that its disk is an
+// outdated copy. The simulated operator restarts the node once, and wipes the disk after
+// the second refusal.
 func (n *node) refusedAsOld(err error) {
 	w := n.w
 	switch {

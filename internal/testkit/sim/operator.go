@@ -40,8 +40,8 @@ func (o *operators) waiting() (n int) {
 	return n
 }
 
-// ask asks a member for a change until it is decided. Like muster's own commands,
-// it uses one request ID for all attempts.
+// ask sends the change c to p, and retries until the response is final. Like muster's own
+// commands, it uses one request ID for all attempts.
 func (o *operators) ask(p *process, what string, c wire.Change) {
 	c.Request = fmt.Sprintf("operator-%d", len(o.requests)+1)
 	if c.Why == "" {
@@ -94,7 +94,8 @@ func (r *request) answer(x wire.ChangeReply) {
 	}
 }
 
-// applied checks an answer against the log, and stops a member that has left.
+// applied handles the response r that the change c was applied. It checks that the members
+// removed by c are gone, and stops p if p removed itself and is not the leader.
 func (o *operators) applied(p *process, c wire.Change, r wire.ChangeReply) {
 	for _, s := range c.Steps {
 		if s.Op != wire.OpRemove {
@@ -214,7 +215,7 @@ func (w *World) resumeChanges(f Fault) {
 	w.ops.set(w.node(f.A).member(), map[string]string{"paused": ""})
 }
 
-// set asks for other values of the policy.
+// set asks p to change the given policy settings.
 func (o *operators) set(p *process, edits map[string]string) {
 	if p == nil {
 		return
@@ -226,7 +227,8 @@ func (o *operators) set(p *process, edits map[string]string) {
 	o.ask(p, "policy "+strings.Join(words, " "), wire.Change{Policy: edits})
 }
 
-// announce announces a node, usually the next machine that will be added.
+// announce simulates `etcdctl member add`, usually with the address of the next node that
+// will be created.
 func (w *World) announce(f Fault) {
 	p := w.node(f.A).member()
 	if p == nil {
@@ -240,7 +242,7 @@ func (w *World) announce(f Fault) {
 	w.ops.ask(p, "announce "+at, wire.Change{Steps: []wire.Step{{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: &a}}})
 }
 
-// withdraw removes an announcement. The announced node may have joined in the
+// withdraw asks to undo an earlier `member add`. The added node may have joined in the
 // meantime.
 func (w *World) withdraw(f Fault) {
 	p := w.node(f.A).member()

@@ -43,8 +43,9 @@ func (a *agenda) Pop() any {
 // after schedules an action that belongs to no process.
 func (w *World) after(d instant, what string, do func()) { w.schedule(d, what, nil, do) }
 
-// schedule runs do after d. If the process who has ended by then, do is not called.
-// If its node is paused, do is called after the pause.
+// schedule runs the callback after the delay d, on behalf of the given process. The
+// callback is dropped if the process has ended by then, and is deferred while the process's
+// node is paused.
 func (w *World) schedule(d instant, what string, who *process, do func()) {
 	w.seq++
 	heap.Push(&w.agenda, &turn{at: w.now + max(d, 0), seq: w.seq, what: what, who: who, do: do})

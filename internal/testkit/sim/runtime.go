@@ -66,7 +66,8 @@ func (p *process) onDisk(done func()) {
 	})
 }
 
-// written runs the actions of the script that wait until a vote or entries are on disk.
+// written is called when jobs have reached the disk. It fires the faults that are set to
+// strike just after a vote or log entries are written.
 func (p *process) written(jobs []member.AppendJob) {
 	for _, j := range jobs {
 		if hs := j.Append.HardState; hs.GetVote() != 0 && j.Append.Sync && len(j.Append.Durable) > 0 && len(j.Append.Entries) == 0 {

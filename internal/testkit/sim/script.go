@@ -150,7 +150,7 @@ func (w *World) isolate(n *node) {
 	}
 }
 
-// split separates the nodes into two groups, according to the bits of N.
+// split partitions the network in two. Bit i of f.N selects the side of node i.
 func (w *World) split(f Fault) {
 	for i, a := range w.nodes {
 		for j, b := range w.nodes {
@@ -199,7 +199,7 @@ func (w *World) startAll() {
 // repairDisk ends all faults of the disk.
 func (n *node) repairDisk() { n.disk = diskFaults{node: n} }
 
-// member returns the node's process if operators can use it, or nil.
+// member returns the node's process if it can take operators' requests, or nil.
 func (n *node) member() *process {
 	if n.up() && n.proc.alive() && n.proc.m.InCluster() && len(n.proc.view.Membership.Members) > 0 && !n.paused() {
 		return n.proc

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// stop stops a member as SIGTERM does: the member transfers leadership and lets a
-// learner vote in its place. It waits for neither for long.
+// stop stops a member as SIGTERM does: the member transfers leadership and lets a learner
+// vote in its place. Both steps have a short timeout.
 func (w *World) stop(f Fault) {
 	if p := w.node(f.A).member(); p != nil {
 		w.logf("operator: %s is told to stop", p.node.host)
@@ -32,11 +32,12 @@ type stop struct {
 	over  bool
 }
 
-// open reports whether the member may still ask for another one to vote in its
-// place.
+// open reports whether the graceful stop is still in progress.
 func (s *stop) open() bool { return !s.over && s.p.alive() }
 
-// scheduleNext waits until another member leads, and then for the change of voters.
+// scheduleNext advances a graceful stop. It polls until another member is the leader, and
+// then asks for a learner to replace this voter. It ends the process if the wait times out
+// or no replacement is possible.
 func (s *stop) scheduleNext() {
 	v := &s.p.view.Status
 	switch waits := s.p.leads() || v.Leader == 0; {
@@ -75,7 +76,8 @@ func (s *stop) standDown() {
 	p.input("stopping", 2*election, func() { s.end(": no answer in time") })
 }
 
-// end ends the process, unless all faults have ended.
+// end completes the stop by killing the process, unless the run has entered its final,
+// fault-free phase. The argument is appended to the transcript line.
 func (s *stop) end(how string) {
 	if s.over {
 		return

@@ -20,14 +20,15 @@ const (
 
 var moments = []moment{onJoint, onPromise, onVote, onSnapshot, onAdded, onPromoted, onElected, onAppend, onSwap}
 
-// trigger is a fault that waits for a moment and then strikes the process that
-// reaches it.
+// trigger is a pending fault. It strikes the next process that reaches a given point, such
+// as just after writing a vote.
 type trigger struct {
 	at moment
 	n  uint64
 }
 
-// addTrigger adds a trigger. Rare moments are chosen more often.
+// addTrigger arms a fault that strikes when a process reaches a certain point (see
+// [moment]). Points that are rarely reached are chosen more often.
 func (w *World) addTrigger(f Fault) {
 	at := onSwap
 	if i := f.N % uint64(len(moments)+2); i < uint64(len(moments)) {
@@ -36,8 +37,8 @@ func (w *World) addTrigger(f Fault) {
 	w.triggers = append(w.triggers, trigger{at, f.N / 16})
 }
 
-// reached records that a process is at a moment, and fires one trigger for it now
-// or shortly afterwards.
+// reached records that p has reached the given point. If faults are armed for that point,
+// one of them strikes now or shortly afterwards.
 func (w *World) reached(at moment, p *process) {
 	if w.onMoment != nil {
 		w.onMoment(at, p)

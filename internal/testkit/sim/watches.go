@@ -138,8 +138,7 @@ func (v *watcher) checkEvents(b *kv.WatchBatch) {
 	v.next = last + 1
 }
 
-// wanted returns the events that the watch must get for the revisions from next to
-// last.
+// wanted returns the events that the watch must get for the revisions in [v.next, last].
 func (v *watcher) wanted(last int64) (es []history.Event) {
 	all := v.w.checker.keys.events
 	from, _ := slices.BinarySearchFunc(all, v.next, func(e history.Event, rev int64) int { return cmp.Compare(e.KV.Mod, rev) })

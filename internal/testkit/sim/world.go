@@ -72,8 +72,8 @@ type plan struct {
 	keyspace      bool           // the state machine is an etcd-compatible store
 }
 
-// keyspaces is how rarely the etcd-compatible store is simulated: with one seed in this many.
-// Such runs take longer.
+// keyspaces sets how often the etcd-compatible store is simulated: in one of this many
+// runs. Such runs take longer.
 const keyspaces = 5
 
 func newPlan(seed uint64) plan {
@@ -103,8 +103,8 @@ func newPlan(seed uint64) plan {
 	return p
 }
 
-// basePolicy returns the policy that all nodes are configured with. It removes no
-// member for being away; operators may change that.
+// basePolicy returns the policy that all nodes are configured with. The policy never
+// removes a silent member, unless a simulated operator changes it.
 func basePolicy(voters int) cluster.Policy {
 	return cluster.Policy{
 		TargetVoters: voters, Stability: cluster.Duration(stabilityTicks * heartbeat), JoinExpiry: cluster.Never, RemoveAfter: cluster.Never,

@@ -14,8 +14,8 @@ type Member struct {
 	Peer   string // host:port
 }
 
-// Members returns a member for each name, with the next two of the addresses.
-// Their data directories and logs are in dir. It starts no process.
+// Members returns a Member for each name, without starting any process. addrs must hold two
+// addresses per member: client, then peer. The data directories and logs are in dir.
 func Members(dir string, addrs []string, names ...string) []*Member {
 	all := make([]*Member, len(names))
 	for i, name := range names {

@@ -36,9 +36,9 @@ func Muster(t testing.TB) string {
 	return filepath.Join(programs, "muster")
 }
 
-// buildMuster builds the command once. It first reads the command's source files,
-// because go test discards a cached result only if a file that the test read or imported
-// has changed. Callers of Muster cover the other packages by importing package server.
+// buildMuster builds cmd/muster once. It first reads the command's source files, so that
+// editing them invalidates go test's cached results. Tests that call Muster import package
+// server to get the same effect for the command's dependencies.
 var buildMuster = sync.OnceValue(func() error {
 	const source = "../../cmd/muster"
 	err := filepath.WalkDir(source, func(path string, _ os.DirEntry, err error) error {

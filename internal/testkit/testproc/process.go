@@ -20,9 +20,9 @@ import (
 	"time"
 )
 
-// Process is a program that can be started several times, one run after
-// another. Only one goroutine at a time may start it. Others may call the other
-// methods while it runs.
+// Process is a program that can be started several times, one run after another. Only one
+// goroutine at a time may start it. Other goroutines may call the other methods while it
+// runs.
 type Process struct {
 	Log string   // path of a file for the output of all runs
 	Env []string // variables to add to the environment, see CleanEnv
@@ -105,8 +105,8 @@ func (p *Process) Kill() {
 	}
 }
 
-// Stop sends SIGTERM and waits until the process has ended. If this takes
-// longer than within, it returns an error and leaves the process running.
+// Stop sends SIGTERM and waits until the process has ended. If this takes longer than the
+// given duration, it returns an error and leaves the process running.
 func (p *Process) Stop(within time.Duration) error {
 	if !p.Running() {
 		return nil

@@ -81,7 +81,8 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 	return program, os.Rename(built, program) // another test may have built the same
 })
 
-// extract writes files of ReleasedCommit to dir: those below paths, or all.
+// extract writes the files below paths, as of ReleasedCommit, to dir. Without paths it
+// writes the whole tree.
 func extract(dir string, paths ...string) error {
 	top, err := git("rev-parse", "--show-toplevel")
 	if err != nil {

@@ -1,13 +1,12 @@
-// Package apiserver runs a whole kube-apiserver, built from Kubernetes' own
-// release, on three members, and uses it as a cluster does.
+// Package apiserver tests a real kube-apiserver, built from a Kubernetes release, that
+// stores its data in three muster members.
 //
-// The members are started with the flags of kubeadm's static pod, certificates
-// and all, so the server's etcd client, its watch cache, its compactor and its
-// leases for events and for masters are the real ones. What is asked of it: that
-// nothing which was acknowledged is lost, that lists, pages and watches are of
-// one revision, whatever was compacted or killed meanwhile, and that it is ready
-// again by itself. With -etcd the same is asked of an etcd.
+// The members are started with the flags and certificates of kubeadm's static pod. The API
+// server runs its real etcd client, watch cache, compactor and leases. The tests compact
+// the store and kill processes. They check that no acknowledged write is lost, that lists,
+// pages and watches are consistent, and that the API server becomes ready again by itself.
+// With -etcd, the tests run against etcd.
 //
-// It is a module of its own for its dependencies' sake, which are exactly those of
-// the release: muster, built apart, is not one of them.
+// The package is a separate module, so that it has exactly the dependencies of the
+// Kubernetes release. muster is built separately.
 package apiserver

@@ -1,5 +1,4 @@
-// Package clients holds tests of what is built on etcd's client: the packages
-// beside clientv3 and its recipes. Each test runs on three members of etcd and
-// on three of muster, through all their endpoints, and again while one of the
-// members is killed and comes back.
+// Package clients tests the libraries that etcd builds on clientv3, including its recipes.
+// Each test runs against a three-member etcd cluster and a three-member muster cluster,
+// using all endpoints. Each test then runs again while a member is killed and restarted.
 package clients

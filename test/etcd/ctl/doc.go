@@ -1,4 +1,3 @@
-// Package ctl holds a test of etcdctl, built from its module: a script of its
-// commands is run against an etcd and a muster, and what they print, and with
-// which code they end, is compared.
+// Package ctl runs a script of etcdctl commands against etcd and against muster, and
+// compares the output and the exit codes. etcdctl is built from its Go module.
 package ctl

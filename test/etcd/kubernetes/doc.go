@@ -1,15 +1,13 @@
-// Package kubernetes runs the tests of Kubernetes' own storage layer, packages
-// etcd3 and cacher of k8s.io/apiserver/pkg/storage, against muster.
+// Package kubernetes runs the tests of Kubernetes' storage layer, the packages etcd3 and
+// cacher of k8s.io/apiserver/pkg/storage, against muster.
 //
-// They are its tests, unchanged, all but two that are not about the server:
-// lists and pages at one revision, consistent lists, conditional writes, leases
-// for objects that expire, compaction, watches with bookmarks and progress
-// notifications, watch lists, lists that are streamed. They start their etcd in
-// one file, which is replaced by one that starts a muster instead. What shows
-// that they did run on muster is its own count of the calls that it answered:
-// without it the test fails.
+// The tests run unchanged, except that two are skipped because they don't test the server.
+// They cover paginated, consistent and streamed lists, conditional writes, leases,
+// compaction, watch lists, and watches with bookmarks and progress notifications. Only the
+// source file that starts etcd is replaced, so that it starts muster. The run fails unless
+// muster's metrics show that muster served the requests.
 //
-// It is a module of its own for its dependencies' sake.
+// The package is a separate module, to keep Kubernetes' dependencies apart.
 package kubernetes
 
 // What is tested is a dependency, for the go command to find it.

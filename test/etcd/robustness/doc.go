@@ -1,9 +1,8 @@
-// Package robustness holds histories of a muster whose members are killed
-// against the model and the validators of etcd's own robustness tests:
-// linearizable operations, serializable reads, and what etcd promises of
-// watches (in order, unique, atomic, reliable, resumable, bookmarkable, with
-// right previous values).
+// Package robustness records client histories while muster members are killed, and checks
+// the histories with the model and validators of etcd's robustness tests. The validators
+// cover linearizable operations, serializable reads, and etcd's watch guarantees (ordered,
+// unique, atomic, reliable, resumable, bookmarkable, with correct previous values).
 //
-// etcd's tests learn from the write-ahead logs of the members what happened
-// and what didn't. Here a watch of everything, made when all is over, says so.
+// etcd's tests read the members' write-ahead logs to learn which writes were committed.
+// This package instead replays all changes through a watch at the end of the test.
 package robustness

@@ -34,8 +34,8 @@ type Client struct {
 	// Endpoints are the members' client addresses. They are tried in order. Once a
 	// request has reached a member, only that member's address is left.
 	Endpoints []string
-	// ExplicitTLS means that only endpoints with https:// use TLS. Otherwise a flag for
-	// certificates turns it on, too.
+	// ExplicitTLS restricts TLS to endpoints that begin with https://. If it is false, setting
+	// a certificate flag also enables TLS for endpoints without a scheme.
 	ExplicitTLS bool
 
 	timeout        time.Duration
@@ -44,7 +44,7 @@ type Client struct {
 	user, password string
 }
 
-// New registers the flags of a client.
+// New returns a Client and registers its command-line flags in flags.
 func New(flags *pflag.FlagSet) *Client {
 	c := &Client{}
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"}, "client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
@@ -55,8 +55,8 @@ func New(flags *pflag.FlagSet) *Client {
 	return c
 }
 
-// Complete reads the environment and the certificates, and checks the settings. If
-// --user has no password, it asks for one on the terminal in.
+// Complete reads the environment and the certificates, and checks the settings. If --user
+// has no password and the reader is a terminal, Complete prompts for the password.
 func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Reader, prompt io.Writer) error {
 	if err := config.LoadClient(flags, env); err != nil {
 		return exit.Usagef("%w", err)
@@ -74,8 +74,9 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	return c.login(in, prompt)
 }
 
-// parseEndpoints returns each endpoint as host:port or https://host:port. secure says
-// whether those without a scheme use TLS. setting names their flag in errors.
+// parseEndpoints returns each endpoint as host:port or https://host:port. If secure is
+// true, endpoints without a scheme get https. The setting argument is the flag name to use
+// in errors.
 func parseEndpoints(list []string, setting string, secure bool) ([]string, error) {
 	endpoints := address.List(strings.Join(list, ","))
 	if len(endpoints) == 0 {
@@ -157,7 +158,8 @@ func (c *Client) firstReachable(request func(endpoint string) error) error {
 	return exit.WithHint(errors.Join(errs...), "Check that the member is running and that this is its client address (--listen of `muster serve`).\nUse --endpoint HOST:PORT to name another member.")
 }
 
-// unreachableError is the error if there is no connection, so that no request was sent.
+// unreachableError reports that connecting to an endpoint failed, so the request was not
+// sent.
 type unreachableError struct {
 	endpoint string
 	err      error
@@ -174,8 +176,9 @@ func (e *unreachableError) Error() string {
 
 func (e *unreachableError) Unwrap() error { return e.err }
 
-// requestError returns the error of an HTTP request without a response. If the request
-// may have arrived, a change may have been made.
+// requestError converts the error of an HTTP request that got no response into an error for
+// the user. If a request other than GET may have reached the member, the error says that
+// the outcome is unknown.
 func requestError(method, endpoint string, err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "dial" {

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/internal/network/certs"
 )
 
-// Etcd holds the flags for the etcd of a migration. The certificates and the user of the
-// Client are their defaults.
+// Etcd holds the flags for connecting to the etcd cluster in a migration. Certificates and
+// credentials that are not set are taken from the [Client].
 type Etcd struct {
 	flag         string
 	endpoints    []string
@@ -20,7 +20,8 @@ type Etcd struct {
 	user         string
 }
 
-// NewEtcd registers the flags for an etcd. flag is the name of the flag for its endpoints.
+// NewEtcd returns an Etcd and registers its command-line flags. The second argument names
+// the flag that takes etcd's endpoints.
 func NewEtcd(flags *pflag.FlagSet, flag string) *Etcd {
 	e := &Etcd{flag: flag}
 	flags.StringSliceVar(&e.endpoints, flag, nil, "client addresses of all members of etcd")
@@ -31,7 +32,8 @@ func NewEtcd(flags *pflag.FlagSet, flag string) *Etcd {
 	return e
 }
 
-// Cluster returns how to connect to etcd.
+// Cluster returns the settings for connecting to etcd. Certificates and credentials that
+// are not set in e are taken from c.
 func (e *Etcd) Cluster(c *Client) (record.Cluster, error) {
 	other := *c
 	other.certificates.ca = cmp.Or(e.certificates.ca, c.certificates.ca)

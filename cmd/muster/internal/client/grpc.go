@@ -26,8 +26,8 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// login splits the flag --user into name and password. It asks for a missing password if
-// in is a terminal.
+// login splits the flag --user into name and password. If the password is missing and the
+// reader is a terminal, login prompts for the password.
 func (c *Client) login(in io.Reader, prompt io.Writer) error {
 	if c.password != "" { // as in etcdctl, the name may then contain a colon
 		return nil
@@ -156,7 +156,7 @@ func (c *Client) connectError(ctx context.Context, endpoint string) error {
 	return &unreachableError{endpoint, errors.New("HTTP works, but gRPC does not")}
 }
 
-// ReadError returns the error of a read over gRPC as users see it.
+// ReadError converts the gRPC error of a read into an error to show to the user.
 func ReadError(err error) error {
 	if errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
 		return exit.WithHint(errors.New("authentication is enabled, and no user was given"), "Use --user NAME, or set MUSTER_USER.")
@@ -164,8 +164,8 @@ func ReadError(err error) error {
 	return errors.New(strings.TrimPrefix(status.Convert(err).Message(), "muster: ")) // printed before every error
 }
 
-// WriteError returns the error of a write over gRPC as users see it. Its exit code
-// tells a write that failed from one with an unknown outcome.
+// WriteError converts the gRPC error of a write into an error to show to the user. The exit
+// code distinguishes a failed write from a write whose outcome is unknown.
 func WriteError(err error) error {
 	if failed(status.Convert(err)) {
 		return ReadError(err)
@@ -176,9 +176,9 @@ func WriteError(err error) error {
 	}
 }
 
-// failed reports whether a write was certainly not made. The code Unavailable covers
-// both outcomes: only members' own messages mean that the write failed, not
-// "request timed out" or a broken connection.
+// failed reports whether the status s proves that a write was not applied. For the code
+// Unavailable the message decides: a refusal such as "no leader" is proof, but a timeout or
+// a broken connection is not.
 func failed(s *status.Status) bool {
 	switch s.Code() {
 	case codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:

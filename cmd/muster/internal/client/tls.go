@@ -28,7 +28,7 @@ func (f *certificates) register(flags *pflag.FlagSet) {
 // given reports whether a flag for TLS is set.
 func (f *certificates) given() bool { return f.ca != "" || f.cert != "" || f.insecure }
 
-// config reads the files.
+// config reads the certificate files and returns the client's TLS configuration.
 func (f *certificates) config() (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: f.insecure} //nolint:gosec // the user asked for it
 	if (f.cert == "") != (f.key == "") {

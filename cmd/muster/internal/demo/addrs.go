@@ -60,8 +60,9 @@ func saveAddrs(dir string, all []addrs) error {
 	return nil
 }
 
-// extendAddrs adds members until there are n, and reserves the ports of all. The first
-// three get the ports that etcd's local clusters use, if they are free.
+// extendAddrs returns the list old extended to n members, and reserves every member's
+// ports. The first three members get the ports that are usual for a local etcd cluster, if
+// those ports are free.
 func extendAddrs(ports *loopback.Ports, old []addrs, n int) ([]addrs, error) {
 	for _, a := range old {
 		for _, addr := range []string{a.Client, a.Peer} {

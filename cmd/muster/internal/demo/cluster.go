@@ -91,8 +91,8 @@ func (c *demoCluster) start(ctx context.Context, m *member) error {
 	return nil
 }
 
-// stop marks a member as stopped, and calls end to stop its server. It reports false if the
-// member doesn't run.
+// stop sets the member's displayed state and calls the function end to stop its server. If
+// the member is not running, stop does nothing and returns false.
 func (m *member) stop(state string, end func(*server.Server) error) (running bool, err error) {
 	m.mu.Lock()
 	srv := m.srv
@@ -106,7 +106,7 @@ func (m *member) stop(state string, end func(*server.Server) error) (running boo
 	return true, end(srv)
 }
 
-// command runs a typed command, and returns what to print.
+// command executes a line that the user typed, and returns the text to print.
 func (c *demoCluster) command(ctx context.Context, line string) string {
 	action, name, _ := strings.Cut(line, " ")
 	state := map[string]string{"start": "started", "stop": "stopped", "kill": "killed"}[action]

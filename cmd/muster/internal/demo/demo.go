@@ -133,8 +133,9 @@ Here: type "kill %[5]s", "start %[5]s" or "status", then Enter. Ctrl-C ends the 
 `, strings.Join(clients, ","), program, last.Client, first.Client, last.Name)
 }
 
-// lines returns the lines of in, without surrounding space. Its goroutine runs until the
-// process ends, because reading from a terminal can't be interrupted.
+// lines returns a channel that delivers the reader's lines, without surrounding space. Its
+// goroutine runs until the process ends, because reading from a terminal can't be
+// interrupted.
 func lines(in io.Reader) <-chan string {
 	if in == nil {
 		return nil

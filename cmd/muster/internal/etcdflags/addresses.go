@@ -190,8 +190,8 @@ func (t *translator) initialCluster() (members map[string]string, own []*url.URL
 	return members, own
 }
 
-// ownURL returns the URL that this member advertises to the others. muster advertises
-// only one: if possible, one that is listed for this member in --initial-cluster.
+// ownURL returns the single peer URL that this member advertises. It prefers a URL from the
+// argument, which holds this member's URLs in --initial-cluster.
 func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	flag := "initial-advertise-peer-urls"
 	switch {
@@ -228,9 +228,12 @@ func sameAddress(a, b *url.URL) bool {
 	return a.Port() == b.Port() && host(a) == host(b)
 }
 
-// seeds sets the flags that let the member find its cluster. --initial-cluster-state is
-// not needed for that: a node asks the listed members, and founds a cluster only if all
-// of them agree. With only this member in the list, it founds a cluster of one.
+// seeds translates --initial-cluster into muster's --seeds, or into --single if a new
+// cluster has only this member. members maps names to peer addresses. The last two
+// arguments are this member's URLs in --initial-cluster and its advertised URL.
+//
+// With several members, --initial-cluster-state is ignored: a node founds a cluster only if
+// all seeds agree.
 func (t *translator) seeds(members map[string]string, listed []*url.URL, own *url.URL) {
 	name, state := t.valueOr("name", "default"), t.given["initial-cluster-state"]
 	switch state {

@@ -19,15 +19,16 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 )
 
-// [Parse] returns ErrHelp and ErrVersion if the command line asks for them.
+// ErrHelp and ErrVersion are returned by [Parse] if the command line asks for the help text
+// or the version.
 var (
 	ErrHelp    = errors.New("help requested")
 	ErrVersion = errors.New("version requested")
 )
 
-// ErrNobodyToJoin is the error of a node that has to join a cluster but knows no
-// member of it. It must not found a cluster of one: if it lost its disk, that would
-// be a second, empty cluster.
+// ErrNobodyToJoin means that a node must join an existing cluster but knows no other
+// member's address. Founding a cluster instead would be unsafe: a node that lost its disk
+// would create a second, empty cluster.
 var ErrNobodyToJoin = errors.New("--initial-cluster-state is existing, but --initial-cluster lists only this member, so there is nobody to join: " +
 	"add a member of the cluster to --initial-cluster, or leave out --initial-cluster-state to found a cluster of one")
 
@@ -46,9 +47,9 @@ type translator struct {
 	Result
 }
 
-// Parse sets serve, the flags of `muster serve`. As in etcd, the command line has
-// priority over the environment, and a configuration file replaces both. Parse reports
-// all errors at once.
+// Parse translates etcd's arguments and environment variables, and stores the result in the
+// flag set of `muster serve`. As in etcd, the command line has priority over the
+// environment, and a configuration file replaces both. Parse reports all errors at once.
 func Parse(args []string, env map[string]string, serve *pflag.FlagSet) (*Result, error) {
 	t := &translator{given: map[string]string{}, serve: serve}
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)

@@ -101,7 +101,8 @@ func Names() []string {
 	return names
 }
 
-// equivalent returns the flag of `muster serve` that a flag of etcd sets, or "".
+// equivalent returns the `muster serve` flag that corresponds to the named etcd flag, or
+// "", and a note on any difference for the help text.
 func equivalent(name string) (flag, note string) {
 	for _, f := range mappedFlags {
 		if f.etcd == name {

@@ -120,7 +120,7 @@ func Open(outputs []string, stdout, stderr io.Writer) (w io.Writer, closeFiles f
 	return all, closeFiles, nil
 }
 
-// writers writes to all writers, even if some fail.
+// writers is like io.MultiWriter, but continues with the remaining writers after an error.
 type writers []io.Writer
 
 // Write implements io.Writer.

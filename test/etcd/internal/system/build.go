@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// Root is the repository's root directory.
+// Root returns the repository's root directory.
 func Root() string {
 	_, file, _, ok := runtime.Caller(0)
 	if !ok {
@@ -21,10 +21,9 @@ func Root() string {
 	return filepath.Join(filepath.Dir(file), "../../../..")
 }
 
-// Build makes a program below bin/ of the repository, or takes the one that is
-// there if it is up to date, and returns its path. Module is the directory of
-// the module to build in, from the root. Processes that build at the same time
-// wait for each other.
+// Build compiles the main package pkg to bin/compat-<name> in the repository, and returns
+// the binary's path. An up-to-date binary is reused. The module argument is the directory
+// to build in, relative to the repository's root. A file lock serialises concurrent builds.
 func Build(name, module, pkg string) (string, error) {
 	bin := filepath.Join(Root(), "bin")
 	if err := os.MkdirAll(bin, 0o755); err != nil {

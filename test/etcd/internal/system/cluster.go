@@ -16,17 +16,17 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// Patience is how long a test waits for what has to happen before it gives up.
-// It says nothing about how fast the systems are: the machine may be busy.
+// Patience is the timeout for anything that a test waits for. It is generous because the
+// machine may be busy.
 const Patience = time.Minute
 
-// Cluster is a number of members that found a cluster together.
+// Cluster is a test cluster of etcd or muster processes.
 type Cluster struct {
 	Kind    Kind
 	Members []*Member
 }
 
-// Member is one process and what it needs to be started again.
+// Member is a server process in a [Cluster]. It can be stopped and restarted.
 type Member struct {
 	*testproc.Member
 	kind   Kind
@@ -34,8 +34,8 @@ type Member struct {
 	all    []*testproc.Member
 }
 
-// Start returns a cluster of n members that answers linearizable reads at
-// every one. It ends with the test.
+// Start starts a cluster of n members and waits until every member serves linearizable
+// reads. The members are killed when the test ends.
 func Start(t testing.TB, kind Kind, n int) *Cluster {
 	t.Helper()
 	binary, err := kind.Build()
@@ -65,7 +65,7 @@ func Start(t testing.TB, kind Kind, n int) *Cluster {
 	return c
 }
 
-// Endpoints are the members' addresses for clients, in their order.
+// Endpoints returns the client addresses of the members, in the order of c.Members.
 func (c *Cluster) Endpoints() []string {
 	var out []string
 	for _, m := range c.Members {
@@ -74,18 +74,18 @@ func (c *Cluster) Endpoints() []string {
 	return out
 }
 
-// Start starts the process; a member that ran before goes on where it ended.
+// Start starts the member's process. A restarted member keeps its data directory.
 func (m *Member) Start() error {
 	return m.Member.Start(m.binary, slices.Concat(m.kind.args(m), m.kind.flags)...)
 }
 
-// Binary is the program that the member runs.
+// Binary returns the path of the member's executable.
 func (m *Member) Binary() string { return m.binary }
 
-// Stop ends the process as an operator does, and returns when it is gone.
+// Stop sends SIGTERM and waits until the process has exited.
 func (m *Member) Stop() error { return m.Member.Stop(Patience) }
 
-// Dial returns a connection to the member, and to no other.
+// Dial returns a gRPC connection to this member only.
 func (m *Member) Dial() (*grpc.ClientConn, error) {
 	creds, err := m.kind.credentials()
 	if err != nil {
@@ -95,8 +95,8 @@ func (m *Member) Dial() (*grpc.ClientConn, error) {
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
 }
 
-// WaitReady returns when the member answers a linearizable read, or refuses it:
-// nobody is allowed to read, or the data is known to be damaged.
+// WaitReady waits until the member responds to a linearizable read. An error for missing
+// authentication or for corrupt data also counts as a response.
 func (m *Member) WaitReady() error {
 	conn, err := m.Dial()
 	if err != nil {

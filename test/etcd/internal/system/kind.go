@@ -1,14 +1,13 @@
-// Package system starts what the tests of this module talk to: clusters of
-// real processes, of muster built from the sources around this module, and of
-// etcd built from its Go module.
+// Package system starts clusters of real muster and etcd processes for tests. muster is
+// built from this repository, and etcd from its Go module.
 //
-// It is for tests on one machine. Every process listens on loopback, keeps its
-// data below the test's temporary directory, and is gone when the test is.
+// Every process listens on loopback, keeps its data in the test's temporary directory, and
+// is killed when the test ends.
 package system
 
 import "slices"
 
-// Kind is a kind of server.
+// Kind describes how to build and start a server: [Etcd], [Muster], or a variant of either.
 type Kind struct {
 	Name    string
 	module  string // directory of the module to build it in, from the repository's root
@@ -19,24 +18,24 @@ type Kind struct {
 	flags   []string // behind all others
 }
 
-// Files are the PEM files by which a server's client port speaks TLS, to
-// clients that show a certificate of the same authority. A client may use the
-// server's pair.
+// Files holds the paths of the PEM files for mutual TLS on a server's client port. Clients
+// need a certificate signed by CA, and may reuse the server's Cert and Key.
 type Files struct{ CA, Cert, Key string }
 
-// TLS is the kind with TLS on its client port.
+// TLS returns a copy of k whose client port uses TLS with the files f.
 func (k Kind) TLS(f Files) Kind {
 	k.tls = &f
 	return k
 }
 
-// With is the kind with more flags.
+// With returns a copy of k that passes additional command-line flags to the server.
 func (k Kind) With(flags ...string) Kind {
 	k.flags = append(slices.Clone(k.flags), flags...)
 	return k
 }
 
-// Program returns the kind with a program that is already built, such as another release.
+// Program returns a copy of k that runs the existing binary at path, such as another
+// release, instead of building the server.
 func (k Kind) Program(path string) Kind {
 	k.program = path
 	return k
@@ -50,18 +49,18 @@ func (k Kind) Build() (string, error) {
 	return Build(k.Name, k.module, k.pkg)
 }
 
-// Etcd is built with exactly the dependencies of its release, and Muster from
-// the sources around this module.
+// Etcd and Muster are the two servers under test. Etcd is built with exactly the
+// dependencies of its release. Muster is built from this repository.
 var (
 	Etcd   = Kind{Name: "etcd", module: "bench/etcdserver", pkg: "go.etcd.io/etcd/server/v3", args: etcdArgs}
 	Muster = Kind{Name: "muster", module: ".", pkg: "./cmd/muster", args: musterArgs}
 )
 
-// Kinds are both, the reference first.
+// Kinds returns Etcd and Muster, in that order.
 func Kinds() []Kind { return []Kind{Etcd, Muster} }
 
-// etcdArgs leaves out fsync: no test here cuts the power, and killing a process
-// loses nothing that it wrote.
+// etcdArgs returns the command-line arguments for an etcd member. They disable fsync, which
+// is safe because the tests kill processes but never cut the power.
 func etcdArgs(m *Member) []string {
 	scheme, secure := "http", []string(nil)
 	if f := m.kind.tls; f != nil {

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// credentials are those of a client.
+// credentials returns the gRPC credentials that a client needs to connect to a server of
+// kind k.
 func (k Kind) credentials() (credentials.TransportCredentials, error) {
 	if k.tls == nil {
 		return insecure.NewCredentials(), nil

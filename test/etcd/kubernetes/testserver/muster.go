@@ -1,6 +1,6 @@
-// Package testserver takes the place of the package of the same name of
-// k8s.io/apiserver, and has what the tests use of it: RunEtcd starts a muster.
-// It is compiled there and nowhere else (see TestStorage).
+// Package testserver replaces the testserver package of k8s.io/apiserver, so that
+// Kubernetes' tests start muster when they call RunEtcd. This file is compiled only as part
+// of k8s.io/apiserver (see TestStorage).
 package testserver
 
 import (
@@ -29,8 +29,9 @@ import (
 // need.
 func NewTestConfig(testing.TB) *embed.Config { return embed.NewConfig() }
 
-// RunEtcd returns a client of a muster of one member that ends with the test.
-// It uses only the interval of progress notifications from cfg.
+// RunEtcd starts a single-member muster cluster and returns a client for it. The member is
+// stopped when the test ends. All settings in cfg are ignored except the progress
+// notification interval.
 func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
 	t.Helper()
 	dir := t.TempDir()
@@ -78,11 +79,11 @@ func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
 	return client
 }
 
-// served matches muster's counters of the calls that it has carried out.
+// served matches the lines of muster's metrics that count handled gRPC calls.
 var served = regexp.MustCompile(`(?m)^grpc_server_handled_total\{.*\} ([0-9]+)$`)
 
-// recordServed adds a line to the file COMPAT_SERVED: the test, and how many
-// calls its muster says that it has answered, the last before it is ended.
+// recordServed appends the test's name and the number of gRPC calls that muster has handled
+// to the file named by $COMPAT_SERVED. logName is the path of muster's log.
 func recordServed(t testing.TB, logName string) {
 	resp, err := http.Get("http://" + clientAddr(t, logName) + "/metrics")
 	if err != nil {
@@ -111,7 +112,8 @@ func recordServed(t testing.TB, logName string) {
 	}
 }
 
-// clientAddr waits for the address that muster logs.
+// clientAddr waits until muster has written its client address to the log file logName, and
+// returns the address.
 func clientAddr(t testing.TB, logName string) string {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		text, _ := os.ReadFile(logName)
