@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
-// All members stop and come back elsewhere, each address another one. They are
-// told where the others are now, find each other, and are what they were.
+// All members restart at new addresses, with the new addresses as seeds. They must find
+// each other and remain the same cluster.
 func TestAllAddressesChange(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)

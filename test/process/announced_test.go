@@ -33,7 +33,7 @@ func ask[T any](t *testing.T, what string, f func(context.Context) (T, error)) (
 	return out
 }
 
-// listed is a member in etcd's list, found by its peer URL; nil: it isn't there.
+// listed returns the entry of MemberList that has m's peer URL, or nil.
 func listed(t *testing.T, c *clientv3.Client, m *member) *pb.Member {
 	t.Helper()
 	all := ask(t, "the list of members", func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.MemberList(ctx) }).Members
@@ -48,9 +48,9 @@ func listed(t *testing.T, c *clientv3.Client, m *member) *pb.Member {
 	return nil
 }
 
-// addAsKubeadm joins a member as kubeadm does: announce it as a learner, start
-// it, ask for its promotion until that succeeds, looking each time whether the
-// ID is still a learner's. A timeout is followed by another try.
+// addAsKubeadm adds m to the cluster of ms as kubeadm does: it adds m as a learner, starts
+// it, and retries the promotion until m is no longer a learner. The callback runs between
+// the start and the promotion. The result is m's ID.
 func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, between func()) uint64 {
 	t.Helper()
 	var id uint64
@@ -95,9 +95,9 @@ func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, bet
 	return id
 }
 
-// One member grows to four as kubeadm grows etcd, and loses its leader while the
-// last one comes. Three vote, the fourth stands by; to etcd's clients each has
-// the ID that it was added with, also after all were started again.
+// A cluster grows from one member to four as under kubeadm, and loses its leader while the
+// last member joins. Three members vote and the fourth is a standby. etcd clients see the
+// IDs that MemberAdd returned, even after a restart.
 func TestAddAsKubeadm(t *testing.T) {
 	t.Parallel()
 	first := newMember(t, "n1", "--single")
@@ -149,8 +149,8 @@ func TestAddAsKubeadm(t *testing.T) {
 	}
 }
 
-// Where members speak TLS with each other, the list says so: kubeadm compares
-// its URL with those that are listed.
+// With TLS between members, MemberList must show https peer URLs, because kubeadm looks for
+// its own URL in the list.
 func TestPeerURLsSayTLS(t *testing.T) {
 	t.Parallel()
 	ca := testcert.New(t, "ca")
@@ -172,9 +172,8 @@ func TestPeerURLsSayTLS(t *testing.T) {
 	}
 }
 
-// One that is added as a voter needs no promotion. Where it comes from may be
-// corrected before it does; a member is told to move before it does, and is
-// listed where it will be.
+// A member that is added as a voter needs no promotion. MemberUpdate can correct the peer
+// URL before the member joins, and can set the listed URL before a member moves.
 func TestMemberAddUpdateMove(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)

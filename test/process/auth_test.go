@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// dialAs is etcd's client, for a user whose password is the name.
+// dialAs returns an etcd client that logs in as user, with the user's name as the password.
 func dialAs(t *testing.T, user string, ms ...*member) *clientv3.Client {
 	t.Helper()
 	cfg := clientv3.Config{Username: user, Password: user, DialTimeout: patience, Logger: zap.NewNop()}
@@ -26,9 +26,8 @@ func dialAs(t *testing.T, user string, ms ...*member) *clientv3.Client {
 	return c
 }
 
-// A user goes on over killed and restarted members, which know no tokens, and
-// over tokens that have ended; and what a member missed of users and roles it
-// knows when it is back.
+// An authenticated client keeps working when its token expires or restarted members forget
+// the token. A restarted member catches up on changes to users and roles.
 func TestUsersOverRestarts(t *testing.T) {
 	const ttl = time.Second
 	ms := founders(t, 3)

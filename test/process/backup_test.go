@@ -20,7 +20,7 @@ func copyDir(t *testing.T, from, to string) {
 	}
 }
 
-// untrusted waits for a process to end because its disk is not what it was.
+// untrusted waits for m to exit, and checks that m reported an outdated data directory.
 func untrusted(t *testing.T, m *member) {
 	t.Helper()
 	code, log := m.exit(), m.Output()
@@ -34,9 +34,9 @@ func untrusted(t *testing.T, m *member) {
 	}
 }
 
-// A member's directory is put back to an older copy: the others refuse it, it
-// ends, and doesn't start again. The cluster goes on, and nothing is lost. A
-// copy on another machine is refused as well, while the member goes on.
+// A member whose directory is restored from an older copy is refused, exits, and doesn't
+// start again. The cluster loses nothing. A clone of the directory on another machine is
+// also refused, and the original member keeps running.
 func TestRestoredBackupOrClonedDisk(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)

@@ -20,8 +20,8 @@ const (
 	exitDisk  = 6
 )
 
-// refused starts a member that must end by itself with the code and say each
-// of the words, without a stack trace.
+// refused starts m and checks that it exits with the given code and prints all the given
+// words, without a stack trace.
 func refused(t *testing.T, m *member, code int, words ...string) {
 	t.Helper()
 	before := len(m.Output())
@@ -78,7 +78,7 @@ func TestAddressInUse(t *testing.T) {
 	refused(t, m, 1, m.peer, "in use")
 }
 
-// A seed that speaks something else is named as such.
+// A node reports a seed address at which another protocol is spoken.
 func TestSeedIsNoMuster(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

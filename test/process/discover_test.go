@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Nodes that are told of a file find each other when it is written, found a
-// cluster as soon as enough are there, and let in whoever comes later. The file
-// names the node itself, one that is long gone, and not everybody.
+// Nodes with file discovery found a cluster once the file lists enough of them, and admit
+// later nodes. The file is incomplete, and includes the node's own address and a dead
+// address.
 func TestDiscoveryByFile(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "peers")
@@ -38,7 +38,7 @@ func TestDiscoveryByFile(t *testing.T) {
 	}
 }
 
-// A source that can't be understood is told with the forms that can.
+// The error for an invalid discovery source lists the valid forms.
 func TestDiscoverSpec(t *testing.T) {
 	t.Parallel()
 	out, code := muster(t, "serve", "--data-dir", t.TempDir(), "--expect", "3", "--discover", "carrier-pigeon:coop")

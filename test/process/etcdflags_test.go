@@ -12,7 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// asEtcd starts the member by etcd's flags, with all of these in its cluster.
+// asEtcd starts m with etcd's flags. The arguments become --initial-cluster-state and
+// --initial-cluster.
 func (m *member) asEtcd(state string, all ...*member) {
 	m.t.Helper()
 	m.run("serve", "--etcd-flags", "--name="+m.name, "--data-dir="+m.dir,
@@ -36,9 +37,9 @@ func named(t *testing.T, n int) (ms []*member) {
 	return ms
 }
 
-// What --initial-cluster-state says makes no difference to how a cluster forms:
-// three that are all told that it exists found one; a fourth, which was added,
-// joins by either word, and so does a member that lost its disk.
+// The flag --initial-cluster-state doesn't affect how a cluster forms. Three new nodes
+// found a cluster even with "existing". An added fourth member and a wiped member join with
+// either value.
 func TestInitialClusterStateIsIgnored(t *testing.T) {
 	t.Parallel()
 	ms := named(t, 4)
@@ -83,8 +84,8 @@ func TestInitialClusterStateIsIgnored(t *testing.T) {
 	}
 }
 
-// A fourth that finds nobody founds nothing, whatever it was told, and joins when
-// the others are back.
+// A fourth node that reaches no member never founds a cluster, and joins when the members
+// are back.
 func TestFourthFoundsNothingAlone(t *testing.T) {
 	t.Parallel()
 	for _, state := range []string{"existing", "new"} {
@@ -114,8 +115,9 @@ func TestFourthFoundsNothingAlone(t *testing.T) {
 	}
 }
 
-// A node that is said to join a cluster of which only it is known is refused: it
-// may be the only member, which lost its disk. On its own disk it goes on.
+// A new node with the state "existing" and no other member in --initial-cluster refuses to
+// start: it might be a sole member that lost its disk. With its data directory intact, the
+// node starts.
 func TestExistingClusterOfOne(t *testing.T) {
 	t.Parallel()
 	m := newMember(t, "n1")
@@ -146,7 +148,8 @@ func TestExistingClusterOfOne(t *testing.T) {
 	}
 }
 
-// Whoever wants a node that never founds says so besides.
+// muster's join-only setting can be combined with etcd's flags, so that a node never founds
+// a cluster.
 func TestJoinOnlyBesidesEtcdsFlags(t *testing.T) {
 	t.Parallel()
 	ms := named(t, 3)

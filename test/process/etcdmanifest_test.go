@@ -26,7 +26,7 @@ import (
 // tests, jetcd, several of testcontainers.
 const readyWords = "ready to serve client requests"
 
-// asProgram starts the member by the program named etcd, which is muster.
+// asProgram starts m from a muster binary that is named etcd.
 func (m *member) asProgram(environ []string, args ...string) {
 	m.t.Helper()
 	m.prefix = slices.Concat([]string{"env", "MUSTER=" + testproc.Muster(m.t)}, environ, []string{"sh"})
@@ -34,13 +34,13 @@ func (m *member) asProgram(environ []string, args ...string) {
 	m.run(args...)
 }
 
-// saysReady waits for the words in the log of what runs now.
+// saysReady waits until readyWords appears in m's output after the given byte offset.
 func (m *member) saysReady(before int) {
 	m.t.Helper()
 	eventually(m.t, m.name+" says that it is ready", func() bool { return strings.Contains(m.Output()[before:], readyWords) })
 }
 
-// over TLS, with a configuration that may prove something, or nothing.
+// dialTLS returns an etcd client that connects to ms with the given TLS configuration.
 func dialTLS(t *testing.T, secure *tls.Config, ms ...*member) *clientv3.Client {
 	t.Helper()
 	var eps []string
@@ -78,7 +78,7 @@ func TestAsKubernetesScripts(t *testing.T) {
 	}
 }
 
-// fetch is what is answered at a URL; "" if it isn't well.
+// fetch returns the body of a GET of url, or "" unless the status is 200.
 func fetch(t *testing.T, secure *tls.Config, url string) string {
 	t.Helper()
 	c := http.Client{Timeout: attempt, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: secure}}
@@ -120,8 +120,7 @@ func TestAsKubeadmStarts(t *testing.T) {
 	}
 }
 
-// The command of etcd's releases for Docker, which says 0.0.0.0 where others are
-// to be told something.
+// The Docker command from etcd's release notes works, although it advertises 0.0.0.0.
 func TestAsInDocker(t *testing.T) {
 	t.Parallel()
 	m := newMember(t, "s1")

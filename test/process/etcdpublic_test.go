@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
-// Three members by a file for etcd that names certificates and no authority: they
-// believe those of the system. One whose system knows another authority stays out.
-// The file has keys that etcd doesn't know, and a log of its own.
+// If etcd's configuration file names certificates but no CA, members trust the system's
+// CAs. A node whose system trusts a different CA can't join. The file also has unknown keys
+// and sets a log file.
 func TestCertificatesOfAPublicAuthority(t *testing.T) {
 	ca, ms, dir := testcert.New(t, "public"), named(t, 3), t.TempDir()
 	list := strings.ReplaceAll(initialCluster(ms...), "http://", "https://")

@@ -32,7 +32,7 @@ func (l *lan) split(sides ...[]int) (heal func()) {
 
 func (l *lan) ns(n int) string { return fmt.Sprintf("%sn%d", l.id, n) }
 
-// inNoCluster holds members for a while to founding nothing.
+// inNoCluster waits three election timeouts and checks that no node in ms is in a cluster.
 func inNoCluster(t *testing.T, ms ...*member) {
 	t.Helper()
 	time.Sleep(3 * time.Second) // three election timeouts in which it must not happen
@@ -51,8 +51,8 @@ func says(t *testing.T, code string, ms ...*member) {
 	}
 }
 
-// Of four nodes that expect three, two that are cut off from the other two
-// found nothing. Healed, all four are in one cluster.
+// Four nodes that expect three founders are partitioned two and two. Neither side founds a
+// cluster. After the partition heals, all four are in one cluster.
 func TestOpenRosterSplit2of4(t *testing.T) {
 	t.Parallel()
 	l := newLAN(t)
@@ -74,9 +74,9 @@ func TestOpenRosterSplit2of4(t *testing.T) {
 	ready(t, ms...)
 }
 
-// Six blank nodes, each of which lists all six in another order, expect three:
-// none founds, for two clusters could come of it, and each says so. With one
-// of them stopped the others found by themselves; the one that comes back joins.
+// Six new nodes expect three founders, and each lists all six in a different order. They
+// refuse to found a cluster, because two could form, and report why. When one node is
+// stopped, the other five form a cluster, which the sixth joins later.
 func TestMoreNodesThanExpected(t *testing.T) {
 	t.Parallel()
 	var ms []*member
@@ -115,8 +115,8 @@ func TestMoreNodesThanExpected(t *testing.T) {
 	}
 }
 
-// What a node is told of others may be itself, part, or nobody's address: it
-// is enough that somebody knows somebody.
+// A cluster forms even if discovery returns a node's own address, a partial list or a dead
+// address, as long as the lists together connect the nodes.
 func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 	t.Parallel()
 	var ms []*member
@@ -148,8 +148,8 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 	}
 }
 
-// Two clusters of one name meet, since one lists a member of the other among its
-// seeds. Nothing is merged, and both tell.
+// Two clusters with the same name meet through a seed list. They don't merge, and both
+// report the conflict.
 func TestTwoClustersMeet(t *testing.T) {
 	t.Parallel()
 	a, b := newMember(t, "a", "--single"), newMember(t, "b", "--single")

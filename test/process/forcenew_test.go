@@ -9,7 +9,7 @@ import (
 	lib "github.com/musterhq/muster"
 )
 
-// inspect is `muster recover inspect` on a stopped member.
+// inspect runs `muster recover inspect` on a stopped member and returns the result.
 func (m *member) inspect() lib.Inspection {
 	m.t.Helper()
 	out, code := muster(m.t, "recover", "inspect", "--data-dir", m.dir, "--output", "json")
@@ -20,10 +20,9 @@ func (m *member) inspect() lib.Inspection {
 	return r
 }
 
-// Three of five are lost for good. The cluster is re-formed around the better of
-// the survivors, which keeps every acknowledged key that it held; those that
-// come back with their old disks are refused, told, and end; none of what they
-// hold is merged. Wiped, they join.
+// Three of five members are lost. The cluster is re-formed around the most up-to-date
+// survivor, which keeps all its acknowledged keys. Members that return with their old disks
+// are refused and exit, and their data is not merged. After a wipe they can join.
 func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 5)
@@ -129,9 +128,9 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	}
 }
 
-// Those that were given up come back all at once, as a majority of the old
-// cluster, and elect a leader before they meet the one that was re-formed. When
-// they do, they stop; their writes of that time don't get into the new one.
+// The members excluded by force-new return together and, being a majority of the old
+// cluster, elect a leader. They stop when they meet the re-formed cluster, which never
+// receives their writes.
 func TestOldMajorityMeetsTheReformed(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)

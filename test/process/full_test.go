@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// smallDisk mounts a file system of so many MiB and puts the member's directory on it.
+// smallDisk mounts a file system of size MiB, puts m's data directory on it, and returns
+// the mount point.
 func smallDisk(t *testing.T, m *member, size int) (disk string) {
 	t.Helper()
 	needRoot(t, "mount")
@@ -28,10 +29,10 @@ func smallDisk(t *testing.T, m *member, size int) (disk string) {
 	return disk
 }
 
-// The disk of a joiner is too small for the image that it is sent: it refuses
-// it, says so, and so does the sender; it warned before. With room it goes on by
-// itself. Then the disk fills up while a larger image comes in: the node refuses
-// that, or stops with its exit code. What it had it keeps, and with room it goes on.
+// A joining node warns of low disk space and refuses a snapshot that doesn't fit; both
+// sides report the refusal. Then the disk fills up during the transfer of a larger
+// snapshot, and the node refuses the snapshot or exits. In both cases the node keeps its
+// data and continues once there is space.
 func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
@@ -178,7 +179,7 @@ func TestDiskFull(t *testing.T) {
 	l.check(dial(t, m))
 }
 
-// freeMiB is how much is free on a file system.
+// freeMiB returns the free space of dir's file system, in MiB.
 func freeMiB(t *testing.T, dir string) int {
 	t.Helper()
 	var s syscall.Statfs_t

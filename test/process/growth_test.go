@@ -100,9 +100,9 @@ func (l *load) put(c *clientv3.Client, key string) error {
 	return nil
 }
 
-// resumes waits for a put that began after since and was acknowledged, and
-// says how long after. How long that may take is held where it doesn't depend on
-// what else the machine does: see TestWritesOutliveTheirLeader.
+// resumes waits until a put that began after the given time is acknowledged, and returns
+// the time elapsed since then. The duration depends on the machine's load, so only
+// TestWritesOutliveTheirLeader checks its limit.
 func (l *load) resumes(since time.Time) time.Duration {
 	l.t.Helper()
 	end := time.After(patience)
@@ -120,7 +120,7 @@ func (l *load) resumes(since time.Time) time.Duration {
 	}
 }
 
-// check compares what was acknowledged with what is there.
+// check compares the acknowledged writes with the keys in the store.
 func (l *load) check(c *clientv3.Client) {
 	l.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)

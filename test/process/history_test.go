@@ -79,8 +79,8 @@ func (w *witnesses) run(client int) {
 	}
 }
 
-// act carries one operation out. Keys are other ones each second, so that
-// those that nobody knows the end of are few for each.
+// act performs and records one random operation. The set of keys changes every second, so
+// that each key has few operations with an unknown outcome.
 func (w *witnesses) act(c *clientv3.Client, client int, last string) (value string, ok bool) {
 	o := history.Op{Client: client, Key: fmt.Sprintf("seen/%d/%d", int(time.Since(w.begun).Seconds()), rand.IntN(3))}
 	w.mu.Lock()
@@ -119,8 +119,8 @@ func (w *witnesses) act(c *clientv3.Client, client int, last string) (value stri
 	return value, err == nil
 }
 
-// compareAndSet sets the key if it is still what it was, and gives what it is.
-// A key that isn't there compares as the empty value, by its version.
+// compareAndSet sets o.Key to o.Value if its value is o.Old, and returns the key's
+// resulting value. A missing key counts as the empty value.
 func compareAndSet(ctx context.Context, c *clientv3.Client, o *history.Op) (string, error) {
 	cmp := clientv3.Compare(clientv3.Value(o.Key), "=", o.Old)
 	if o.Old == "" {
@@ -140,9 +140,8 @@ func compareAndSet(ctx context.Context, c *clientv3.Client, o *history.Op) (stri
 	return "", nil
 }
 
-// check ends the clients and looks for an order that explains what they saw. A
-// write whose client heard nothing has happened if anybody saw its value; if
-// nobody did, nothing that was seen depends on it.
+// check stops the clients and checks that their history is linearizable. A write without a
+// response counts as applied only if some client saw its value.
 func (w *witnesses) check() {
 	w.t.Helper()
 	w.end()

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// askers are clients whose requests are noted with all that came of them,
-// revisions too. Nobody else may write to the cluster.
+// askers are clients that record their requests and the full responses, including
+// revisions. No other client may write to the cluster.
 type askers struct {
 	t     *testing.T
 	begun time.Time
@@ -41,7 +41,8 @@ func newAskers(t *testing.T, n int, ms []*member) *askers {
 	return a
 }
 
-// run is one client of one member. It has a lease, once it was told so.
+// run sends one client's requests to one member. The client uses a lease once its grant is
+// acknowledged.
 func (a *askers) run(client int, c *clientv3.Client) {
 	lease := int64(0)
 	for {
@@ -93,7 +94,8 @@ func send(ctx context.Context, c *clientv3.Client, r proto.Message) (proto.Messa
 	return nil, fmt.Errorf("no client for a %T", r)
 }
 
-// someRequest draws one. All that write put a value that says who they are.
+// someRequest returns a random request. Puts write id as the value, so that each write can
+// be identified.
 func someRequest(id int, last, lease int64) proto.Message {
 	key := func() []byte { return fmt.Appendf(nil, "h/%d", rand.IntN(5)) }
 	all := &pb.RangeRequest{Key: []byte("h/"), RangeEnd: []byte("h0")}
@@ -156,7 +158,7 @@ func (a *askers) written(c *clientv3.Client) map[string]bool {
 	return nil
 }
 
-// check ends the clients and looks for an order that explains what they heard.
+// check stops the clients and checks that their history is linearizable.
 func (a *askers) check(c *clientv3.Client) {
 	a.t.Helper()
 	close(a.stop)

@@ -27,8 +27,8 @@ func hashOf(t *testing.T, m *member, rev int64) *clientv3.HashKVResponse {
 	})
 }
 
-// A snapshot is saved while three members are written to. A new cluster of it has
-// exactly what the old one held at one revision, and grows as any other does.
+// A snapshot is saved during writes. A cluster restored from the snapshot has exactly the
+// old cluster's data at one revision, and can add members.
 func TestSnapshotUnderLoadThenRestore(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)
@@ -92,8 +92,8 @@ func TestSnapshotUnderLoadThenRestore(t *testing.T) {
 	put(t, dial(t, all...), "after", "1")
 }
 
-// A member over its quota has puts refused everywhere, until space was given back
-// by deleting and compacting alone, and the alarm is cleared.
+// When one member exceeds its quota, all members refuse puts. Deleting, compacting and
+// clearing the alarm is enough to recover.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
@@ -184,7 +184,8 @@ func TestCorruptMemberIsFound(t *testing.T) {
 	put(t, c, "a", "4")
 }
 
-// tamper has a stopped store's next revision be another than the others'.
+// tamper bumps the revision of the stopped store in the given directory, so that the store
+// diverges from the other members.
 func tamper(t *testing.T, machine string) {
 	t.Helper()
 	db, err := filepath.Glob(filepath.Join(machine, "db-*"))

@@ -40,8 +40,8 @@ const attempt = 20 * time.Second
 // longTimeout is a flag for client commands, whose default is too short for a busy machine.
 const longTimeout = "--timeout=1m"
 
-// TestMain runs more tests at once than there are cores, if nobody says how many:
-// most of what a test does is wait.
+// TestMain raises the default parallelism above the number of cores, because the tests
+// mostly wait.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	chosen := false
@@ -76,7 +76,7 @@ func newMember(t *testing.T, name string, args ...string) *member {
 	}
 }
 
-// founders are n members with one seed list.
+// founders returns n members that share one seed list.
 func founders(t *testing.T, n int) []*member {
 	var ms []*member
 	var seeds []string
@@ -90,7 +90,7 @@ func founders(t *testing.T, n int) []*member {
 	return ms
 }
 
-// formed is a cluster of three founders with a leader.
+// formed starts a three-member cluster and waits until it has a leader.
 func formed(t *testing.T) []*member {
 	t.Helper()
 	ms := founders(t, 3)
@@ -101,7 +101,7 @@ func formed(t *testing.T) []*member {
 	return ms
 }
 
-// follower is one of ms that isn't the leader.
+// follower returns a member of ms other than leader.
 func follower(ms []*member, leader *member) *member {
 	if ms[0] == leader {
 		return ms[1]
@@ -189,7 +189,8 @@ func (m *member) why() string {
 	return string(raw)
 }
 
-// eventually waits for ok, asking again and again; what says what is waited for.
+// eventually polls until ok returns true. The string describes the condition in the failure
+// message.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	end := time.Now().Add(patience)
@@ -222,7 +223,7 @@ func ready(t *testing.T, ms ...*member) cluster.ClusterID {
 	return id
 }
 
-// voters waits until the first member sees that many voters.
+// voters waits until m sees n voters.
 func voters(t *testing.T, m *member, n int) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d voters", n), func() bool {
@@ -237,7 +238,7 @@ func voters(t *testing.T, m *member, n int) {
 	})
 }
 
-// leader finds the member that leads, by its own word.
+// leader returns the member that reports itself as the leader.
 func leader(t *testing.T, ms []*member) *member {
 	t.Helper()
 	var found *member
@@ -253,7 +254,7 @@ func leader(t *testing.T, ms []*member) *member {
 	return found
 }
 
-// dial is etcd's own client for these members.
+// dial returns an etcd client for the given members.
 func dial(t *testing.T, ms ...*member) *clientv3.Client {
 	t.Helper()
 	var eps []string

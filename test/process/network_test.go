@@ -22,7 +22,7 @@ func tryPut(c *clientv3.Client, key, value string) bool {
 	return err == nil
 }
 
-// cable is a stretch of it in front of a member's peer port.
+// cable is a TCP proxy in front of a member's peer port. A test can cut its connections.
 type cable struct {
 	l  net.Listener
 	to string
@@ -119,7 +119,7 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	}
 }
 
-// randomText can't be compressed.
+// randomText returns incompressible text.
 func randomText(n int) string {
 	f, err := os.Open("/dev/urandom")
 	if err != nil {
@@ -143,7 +143,7 @@ type lan struct {
 	n   int
 }
 
-// lans counts those of this process.
+// lans counts the lan values that this process has created.
 var lans atomic.Int32
 
 func newLAN(t *testing.T) *lan {
@@ -179,8 +179,7 @@ func (l *lan) addr(n int) string { return fmt.Sprintf("%s.%d", l.net, n) }
 
 func (l *lan) link(n int) string { return fmt.Sprintf("%sv%d", l.id, n) }
 
-// isolate takes a member off the bridge, but leaves its clients' way open by
-// nothing: it is quite alone.
+// isolate disconnects member n from the bridge, so that neither peers nor clients reach it.
 func (l *lan) isolate(n int) { run(l.t, "ip", "link", "set", l.link(n), "nomaster") }
 
 func (l *lan) heal(n int) { run(l.t, "ip", "link", "set", l.link(n), "master", l.id) }

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// All founders lose their disks and keep their flags; one of them has a pin.
-// No second cluster comes of it, and `muster why` names the pin. With the pin
-// deleted they found one.
+// All founders lose their disks and restart with the same flags. One founder's pin file,
+// which records the old cluster ID, prevents a second cluster, and `muster why` names the
+// file. Once the file is deleted, a new cluster forms.
 func TestAllDisksWipedButAPin(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
@@ -42,8 +42,8 @@ func TestAllDisksWipedButAPin(t *testing.T) {
 	}
 }
 
-// A pin that can't be believed, or can't be written, ends the start; each has an
-// exit code of its own.
+// A node doesn't start if its pin file is invalid or can't be written. The two cases have
+// different exit codes.
 func TestPinRefused(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

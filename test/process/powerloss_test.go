@@ -80,7 +80,8 @@ func change(t *testing.T, m *member, words []string) (stop func()) {
 	}
 }
 
-// killAll ends all at once, or one after the other in any order.
+// killAll kills the members in random order, with short random pauses unless atOnce is
+// true.
 func killAll(ms []*member, atOnce bool) {
 	for _, i := range rand.Perm(len(ms)) {
 		ms[i].Signal(syscall.SIGKILL)
@@ -93,7 +94,8 @@ func killAll(ms []*member, atOnce bool) {
 	}
 }
 
-// restart starts all, and one that was removed with an empty directory.
+// restart starts all members. If the last member turns out to have been removed, it is
+// wiped and joins again.
 func restart(t *testing.T, ms []*member) {
 	t.Helper()
 	for _, m := range ms {
@@ -107,7 +109,7 @@ func restart(t *testing.T, ms []*member) {
 	})
 }
 
-// revive starts one that has heard that it was removed with an empty directory.
+// revive wipes and restarts m if m has exited because it was removed from the cluster.
 func revive(m *member) {
 	m.t.Helper()
 	if m.Running() {
@@ -120,8 +122,8 @@ func revive(m *member) {
 	m.start()
 }
 
-// agree waits until all show the same members in the same roles. The last may
-// hear only now that it was removed.
+// agree waits until all show the same members in the same roles. If the last member exits
+// because it was removed, agree wipes and restarts it.
 func agree(t *testing.T, ms []*member) {
 	t.Helper()
 	eventually(t, "all show the same members", func() bool {

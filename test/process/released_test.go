@@ -172,8 +172,7 @@ func TestMakeReleased(t *testing.T) {
 	makeLibraryDirectory(t, out)
 }
 
-// writeReleased fills a store with something of each kind, and has more written
-// than the log may hold without a snapshot.
+// writeReleased writes every kind of data to a store, and enough of it to force a snapshot.
 func writeReleased(t *testing.T, c *clientv3.Client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -38,9 +38,9 @@ func TestGrowUnderLoad(t *testing.T) {
 	l.check(dial(t, ms...))
 }
 
-// roll stops each member with SIGTERM and starts it again, the leader when its
-// turn comes. A leader hands over: another leads when it has ended, so that
-// what it costs is one election, and none when a follower stops.
+// roll restarts each member in turn, with SIGTERM. A leader transfers leadership before it
+// exits, so stopping the leader costs one election and stopping a follower causes no
+// election.
 func roll(t *testing.T, ms []*member, l *load) {
 	t.Helper()
 	terms, elections := term(t, ms), uint64(0)
@@ -82,7 +82,7 @@ func anyLeads(ms []*member) bool {
 	return false
 }
 
-// term is the highest that any of the members knows.
+// term returns the highest term that any member in ms reports.
 func term(t *testing.T, ms []*member) uint64 {
 	t.Helper()
 	most := uint64(0)
@@ -97,8 +97,8 @@ func term(t *testing.T, ms []*member) uint64 {
 	return most
 }
 
-// Three members stop, all of them, and start again in each order: told to stop,
-// and killed. It is the same cluster each time, with everything in it.
+// All three members are stopped or killed, and restarted in every order. The cluster keeps
+// its ID and its data.
 func TestStopAllStartAll(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)
@@ -132,8 +132,8 @@ func TestStopAllStartAll(t *testing.T) {
 	voters(t, ms[0], 3)
 }
 
-// standsAlone waits until a member of three is up, and holds it to leading
-// nothing.
+// standsAlone waits until m, the only running member of three, reports the cluster ID id.
+// The test fails if m reports a leader.
 func standsAlone(t *testing.T, m *member, id cluster.ClusterID) {
 	t.Helper()
 	eventually(t, m.name+" is a member that waits", func() bool {

@@ -245,9 +245,9 @@ func TestRemoveLeaderSelfLastVoter(t *testing.T) {
 	put(t, dial(t, n1), "a", "b")
 }
 
-// A follower that was away while the log was compacted is caught up by a
-// snapshot. All others are started again before it comes back: what a leader
-// sent meanwhile waits for it in memory, and could be all that it misses.
+// A follower that was away while the log was compacted is caught up by a snapshot. All
+// others are started again before it comes back: otherwise the leader's queued messages
+// might contain all the missing entries.
 func TestLogCompactedNeedsSnapshot(t *testing.T) {
 	t.Parallel()
 	ms := founders(t, 3)

@@ -10,9 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
-// A member listens at several addresses for clients and for members, and tells
-// all of the former to clients, which take their endpoints from the list. A member
-// that comes back with others tells those.
+// A member listens on several client and peer addresses, and MemberList shows all its
+// client addresses. The list is updated when the member restarts with different addresses.
 func TestSeveralAddresses(t *testing.T) {
 	t.Parallel()
 	more := loopback.Addrs(t, 3)

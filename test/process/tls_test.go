@@ -16,9 +16,9 @@ func (m *member) certify(ca *testcert.Authority) testcert.Pair {
 	return p
 }
 
-// Members that speak TLS let a fourth one in, whose certificate has expired
-// before it has caught up. Both sides say so; with a new file it goes on, with
-// no restart. One of a foreign authority, and one without TLS, stay out.
+// A fourth member's certificate expires while it joins. Both sides report the expiry, and
+// the join continues without a restart once the file is renewed. Nodes with a certificate
+// from another CA, or without TLS, are refused.
 func TestCertificateExpiresDuringJoin(t *testing.T) {
 	t.Parallel()
 	ca, foreign := testcert.New(t, "ca"), testcert.New(t, "foreign")

@@ -17,7 +17,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// otherBuild makes the program from sources in which old is new in one file.
+// otherBuild builds muster with the text old replaced by the text new in one source file,
+// and returns the binary's path.
 func otherBuild(t *testing.T, name, file, old, new string) string {
 	t.Helper()
 	file, err := filepath.Abs(filepath.Join("../..", file))

@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// observers are clients with a watch each, and what they were told. Each may go
-// to any member, and begins at another one.
+// observers are clients that each record the events of one watch. The clients start at
+// different members and can fail over to any member.
 type observers struct {
 	t     *testing.T
 	stop  context.CancelFunc
@@ -85,16 +85,15 @@ func (o *observers) reach(rev int64) {
 	})
 }
 
-// least is the revision that every observer has heard of.
+// least returns the highest revision that all observers have received.
 func (o *observers) least() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Min(o.last)
 }
 
-// Watches go on at another member when theirs is killed, without a gap and
-// without a repetition: each is told what a watch is told that reads all of
-// history at the end.
+// When a member is killed, its watches resume at another member without gaps or duplicates.
+// The events are compared with a replay of the whole history.
 func TestWatchesOutliveMembers(t *testing.T) {
 	ms := formed(t)
 	o := newObservers(t, 6, ms)

@@ -31,7 +31,7 @@ func fill(t *testing.T, c *clientv3.Client, prefix string, n int) {
 	}
 }
 
-// full asks for what fill has put.
+// full checks that all n keys written by fill have the right values.
 func full(t *testing.T, c *clientv3.Client, prefix string, n int) {
 	t.Helper()
 	for i := range n {
@@ -41,8 +41,7 @@ func full(t *testing.T, c *clientv3.Client, prefix string, n int) {
 	}
 }
 
-// unavailable holds the members for a while to neither forming, nor serving,
-// nor showing an empty store.
+// unavailable checks that no member in ms serves a linearizable read for five seconds.
 func unavailable(t *testing.T, ms ...*member) {
 	t.Helper()
 	c := dial(t, ms...)
@@ -99,9 +98,9 @@ func TestTwoWipedWhileTheThirdIsDown(t *testing.T) {
 	}
 }
 
-// One stops; keys are written; all stop; another loses its disk; the first and
-// the wiped one start. They are unavailable, and never healthy and empty. With
-// the last one back, every acknowledged key is there.
+// One member misses some writes, and another loses its disk. Started without the third
+// member, these two must be unavailable rather than serve incomplete data. Once the third
+// member is back, every acknowledged key is present.
 func TestWipedBesideOneThatIsBehind(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)

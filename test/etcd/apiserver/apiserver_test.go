@@ -14,7 +14,8 @@ var (
 	objects = flag.Int("objects", 2000, "how many objects are created and listed")
 )
 
-// TestAPIServer is one long life of a cluster: what follows finds what was before.
+// TestAPIServer runs its subtests in order on one cluster. Each subtest sees the state left
+// by the earlier ones.
 func TestAPIServer(t *testing.T) {
 	ms := startMembers(t)
 	s := startServer(t, ms)
@@ -55,8 +56,8 @@ func testHealth(t *testing.T, ms *members, s *server) {
 	eventually(t, "the server knows how large the members' stores are", 30*time.Second, func() bool { return s.metric("apiserver_storage_size_bytes") > 0 })
 }
 
-// testFeatures looks at what the server made of its etcd: what it
-// takes for unsupported it does without, and no other test would notice.
+// testFeatures checks which etcd features the API server detected. The API server silently
+// avoids features that seem unsupported, so no other test would notice.
 func testFeatures(t *testing.T, _ *members, s *server) {
 	for _, want := range []struct {
 		what   string

@@ -43,8 +43,8 @@ func newAuthority(t *testing.T, name string) *authority {
 	return a
 }
 
-// issue writes a certificate for a name of this machine, and of an organization,
-// which Kubernetes takes for a group.
+// issue writes a certificate with the given name, valid for this machine. The groups are
+// stored as organizations, which Kubernetes reads as the user's groups.
 func (a *authority) issue(t *testing.T, name string, groups ...string) pair {
 	key := newKey(t)
 	cert := &x509.Certificate{

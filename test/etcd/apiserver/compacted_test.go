@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// testCompacted goes on with a list, and begins one and a watch, at a revision
-// that the server's compactor has put out of reach: 410, and a way on.
+// testCompacted continues a list, starts a list and starts a watch at a compacted revision.
+// The client must get status 410 and be able to recover.
 func testCompacted(t *testing.T, ms *members, s *server) {
 	ctx := t.Context()
 	maps := s.client.CoreV1().ConfigMaps("many")

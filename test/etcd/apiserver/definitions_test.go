@@ -20,8 +20,8 @@ const definition = `{
 	"versions": [{"name": "v1", "served": true, "storage": true, "subresources": {"status": {}}, "schema": {"openAPIV3Schema": {"type": "object", "properties": {
 		"spec": {"type": "object", "properties": {"length": {"type": "integer", "minimum": 1}}}, "status": {"type": "object", "properties": {"afloat": {"type": "boolean"}}}}}}}]}}`
 
-// testDefinitions defines a kind of object, uses it, and takes it back with all
-// objects of that kind.
+// testDefinitions creates a custom resource definition, uses it, and deletes it with all
+// its objects.
 func testDefinitions(t *testing.T, _ *members, s *server) {
 	ctx := t.Context()
 	namespace(t, s, "boats")
@@ -84,7 +84,8 @@ func testDefinitions(t *testing.T, _ *members, s *server) {
 
 var errEnded = errors.New("the watch ended")
 
-// tell hands on what a watch tells, until that is enough.
+// tell passes each event of w to the callback until the callback returns true. It returns
+// an error if the watch fails or ends, or after the timeout.
 func tell(ctx context.Context, w watch.Interface, within time.Duration, enough func(watch.Event) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()

@@ -17,8 +17,8 @@ import (
 
 const sigterm, sigkill = syscall.SIGTERM, syscall.SIGKILL
 
-// testFaults writes without a pause while members and the server are killed and
-// ended. Whatever was acknowledged is there, and who listens is told all of it.
+// testFaults writes continuously while members and the API server are killed or stopped.
+// Every acknowledged write must be stored and delivered to watchers.
 func testFaults(t *testing.T, ms *members, s *server) {
 	namespace(t, s, "faults")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -109,9 +109,8 @@ func holds(t *testing.T, what string, items []core.ConfigMap, want map[string]st
 	}
 }
 
-// writes are what some writers had acknowledged, and what they heard else. Each
-// creates an object and changes it, again and again; a write that nobody
-// acknowledged is tried again until somebody does.
+// writes records the acknowledged writes and the errors of concurrent writers. Each writer
+// keeps creating and updating objects, and retries each write until it is acknowledged.
 type writes struct {
 	stop chan struct{}
 	done sync.WaitGroup
@@ -156,7 +155,8 @@ func (w *writes) one(ctx context.Context, s *server, name string) {
 	})
 }
 
-// until tries until it is acknowledged that the object has the value.
+// until retries the callback until it succeeds, and then records value as acknowledged for
+// the named object.
 func (w *writes) until(ctx context.Context, name, value string, try func(context.Context) error) {
 	for ctx.Err() == nil {
 		attempt, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -176,7 +176,7 @@ func (w *writes) until(ctx context.Context, name, value string, try func(context
 	}
 }
 
-// sees waits until so many more objects are acknowledged.
+// sees waits until n more objects are acknowledged.
 func (w *writes) sees(t *testing.T, n int) {
 	t.Helper()
 	count := func() int {
@@ -194,7 +194,7 @@ func (w *writes) end() int {
 	return len(w.acked)
 }
 
-// digest makes a name of words.
+// digest returns words with spaces replaced by hyphens.
 func digest(words string) string {
 	out := []byte(words)
 	for i, b := range out {

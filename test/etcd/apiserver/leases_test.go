@@ -17,8 +17,8 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// testConflicts counts with many writers on one object, which lose to each other
-// most of the time.
+// testConflicts has many writers increment a counter in one object, so that most updates
+// conflict.
 func testConflicts(t *testing.T, _ *members, s *server) {
 	ctx := t.Context()
 	namespace(t, s, "conflicts")
@@ -91,7 +91,7 @@ func testElection(t *testing.T, _ *members, s *server) {
 	}
 }
 
-// testEvents sees an event end with the lease that the server gives it.
+// testEvents checks that a Kubernetes Event is deleted when its lease expires.
 func testEvents(t *testing.T, _ *members, s *server) {
 	ctx := t.Context()
 	namespace(t, s, "events")

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// member is one of three as kubeadm's static pod starts it.
+// member is a cluster member that is started with the flags of kubeadm's static pod.
 type member struct {
 	*process
 	name, client, peer, probes string // addresses
 }
 
-// members are the cluster under the server.
+// members is the cluster in which the API server stores its data.
 type members struct {
 	t   *testing.T
 	ca  *authority
@@ -81,7 +81,7 @@ func (m *member) ready() {
 	})
 }
 
-// metric is the value of one of a member's metrics.
+// metric returns the value of the member's named metric, or "".
 func (m *member) metric(name string) string {
 	text, _ := fetch(probe, "http://"+m.probes+"/metrics")
 	for line := range strings.Lines(text) {
@@ -92,7 +92,7 @@ func (m *member) metric(name string) string {
 	return ""
 }
 
-// leader waits until there is one.
+// leader waits until the cluster has a leader, and returns the leader.
 func (ms *members) leader() *member {
 	var is *member
 	eventually(ms.t, "there is a leader", time.Minute, func() bool {
@@ -120,7 +120,7 @@ func (ms *members) restart(how syscall.Signal, some ...*member) {
 	}
 }
 
-// urls are those for the server's --etcd-servers.
+// urls returns the value for the API server's --etcd-servers.
 func (ms *members) urls() string {
 	var out []string
 	for _, m := range ms.all {

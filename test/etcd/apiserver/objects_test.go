@@ -20,7 +20,7 @@ func configMap(name string, data ...string) *core.ConfigMap {
 	return m
 }
 
-// namespace makes one, of which the test's objects are.
+// namespace creates a Kubernetes namespace for a test's objects.
 func namespace(t *testing.T, s *server, name string) {
 	t.Helper()
 	if _, err := s.client.CoreV1().Namespaces().Create(t.Context(), &core.Namespace{ObjectMeta: meta.ObjectMeta{Name: name}}, meta.CreateOptions{}); err != nil {

@@ -78,7 +78,7 @@ func (p *process) tail() string {
 	return string(text[max(0, len(text)-4000):])
 }
 
-// addrs are addresses of this machine that nobody listens on.
+// addrs returns n free addresses on this machine.
 func addrs(t *testing.T, n int) []string {
 	var out []string
 	for range n {
@@ -92,7 +92,8 @@ func addrs(t *testing.T, n int) []string {
 	return out
 }
 
-// fetch is what is answered at a URL, and whether well.
+// fetch returns the body of a GET of url, or the error text, and whether the status was
+// 200.
 func fetch(c *http.Client, url string) (string, bool) {
 	resp, err := c.Get(url)
 	if err != nil {

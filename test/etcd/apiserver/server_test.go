@@ -24,8 +24,8 @@ type server struct {
 	http    *http.Client
 }
 
-// What kube-apiserver is started with so that a test sees its end: a manifest of
-// kubeadm leaves all three at their defaults of minutes and hours.
+// The compaction interval and event TTL of kube-apiserver. The defaults, which kubeadm
+// keeps, are too long for a test.
 const (
 	compaction = 10 * time.Second
 	eventTTL   = 10 * time.Second
@@ -66,7 +66,8 @@ func startServer(t *testing.T, ms *members) *server {
 	return s
 }
 
-// buildServer builds the release, with its version, by which it chooses what it does.
+// buildServer builds kube-apiserver and returns its path. The version is stamped into the
+// binary, because the API server's behaviour depends on it.
 func buildServer(t *testing.T) string {
 	list, err := exec.Command("go", "list", "-m", "-f", "{{.Version}}", "k8s.io/kubernetes").Output()
 	if err != nil {
@@ -97,8 +98,8 @@ func (s *server) ready() {
 	})
 }
 
-// metric is the sum of those of the server's metrics whose line begins so and has
-// all of the labels.
+// metric returns the sum of the API server's metrics that begin with name and have all the
+// given labels.
 func (s *server) metric(name string, labels ...string) float64 {
 	text, ok := s.get("/metrics")
 	if !ok {

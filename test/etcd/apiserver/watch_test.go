@@ -54,8 +54,8 @@ func testConsistent(t *testing.T, _ *members, s *server) {
 	})
 }
 
-// testWatch has many watches told the same, in order, from the state that they
-// begin with to the deletion of everything.
+// testWatch checks that many watches receive the same events in order, from the initial
+// state until all objects are deleted.
 func testWatch(t *testing.T, _ *members, s *server) {
 	ctx := t.Context()
 	namespace(t, s, "watched")
@@ -120,8 +120,8 @@ type viewer struct {
 	changed, last int // changes since then; the newest revision
 }
 
-// follow goes on until everything is deleted. The server ends a watch whose
-// client is slow: it goes on from where it was, and misses nothing.
+// follow watches until all objects are deleted. If the API server ends the watch because
+// the client is slow, follow resumes after the last event.
 func (v *viewer) follow(ctx context.Context, maps typed.ConfigMapInterface, within time.Duration) error {
 	for deadline := time.Now().Add(within); ; {
 		yes, opts := true, meta.ListOptions{AllowWatchBookmarks: true, ResourceVersion: strconv.Itoa(v.last)}
@@ -140,7 +140,7 @@ func (v *viewer) follow(ctx context.Context, maps typed.ConfigMapInterface, with
 	}
 }
 
-// see takes one event, and says whether all is over.
+// see processes one event and reports whether the watch is complete.
 func (v *viewer) see(e watch.Event) bool {
 	m := e.Object.(*core.ConfigMap)
 	revision, err := strconv.Atoi(m.ResourceVersion)

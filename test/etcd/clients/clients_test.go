@@ -13,8 +13,9 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// cases use a client's packages under prefixes of their own, so that they can
-// share a cluster. Many members may be gone meanwhile, but a majority is there.
+// cases lists the tests of the client libraries. Each test has its own key prefix, so that
+// all can share a cluster. Members may be killed during a test, but a majority keeps
+// running.
 var cases = []struct {
 	name string
 	run  func(t *testing.T, c *system.Cluster)
@@ -55,8 +56,8 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// killing kills one member after the other and starts it again, until it is
-// told to stop. All run when it has stopped.
+// killing kills and restarts the members in turn until stop is called. All members are
+// running when stop returns.
 func killing(t *testing.T, c *system.Cluster) (stop func()) {
 	quit := make(chan struct{})
 	var wg sync.WaitGroup
@@ -86,7 +87,7 @@ func killing(t *testing.T, c *system.Cluster) (stop func()) {
 	}
 }
 
-// pause waits, and says whether it is over.
+// pause waits for d, or until quit is closed. It reports whether quit was closed.
 func pause(quit chan struct{}, d time.Duration) bool {
 	select {
 	case <-quit:
@@ -113,8 +114,8 @@ func patience(t *testing.T) context.Context {
 	return ctx
 }
 
-// again calls do until it succeeds: for what may be asked twice. A client
-// doesn't repeat a write by itself when a member goes away under it.
+// again retries an idempotent operation until it succeeds. clientv3 doesn't retry a write
+// that was interrupted by a member's failure.
 func again(ctx context.Context, do func() error) error {
 	for {
 		err := do()
@@ -138,5 +139,5 @@ func put(t *testing.T, kv clientv3.KV, key, value string) {
 	}
 }
 
-// prefix is the test's own.
+// prefix returns a key prefix that is unique to the test.
 func prefix(t *testing.T) string { return t.Name() + "/" }

@@ -156,8 +156,8 @@ func mirrored(t *testing.T, c *system.Cluster) {
 	}
 }
 
-// ordered never reads what is older than it has read, from whichever member
-// that doesn't ask the others.
+// ordered tests that, with package ordering, serializable reads never go back in revision,
+// whichever member serves them.
 func ordered(t *testing.T, c *system.Cluster) {
 	ctx := patience(t)
 	client := connect(t, c)

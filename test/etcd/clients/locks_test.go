@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// session lives for a minute without being kept alive: no pause of the machine
-// ends it.
+// session returns a session with a TTL of one minute, long enough to survive pauses of a
+// busy machine.
 func session(t *testing.T, client *clientv3.Client) *concurrency.Session {
 	t.Helper()
 	var s *concurrency.Session
@@ -58,8 +58,8 @@ func mutex(t *testing.T, c *system.Cluster) {
 	}
 }
 
-// addOne is repeated as a whole: its write takes effect once, for it names the
-// value that it follows.
+// addOne increments the number at key. Retries are safe, because the write is conditional
+// on the previous value.
 func addOne(ctx context.Context, client *clientv3.Client, m *concurrency.Mutex, key string) error {
 	if err := again(ctx, func() error { return m.Lock(ctx) }); err != nil {
 		return err

@@ -26,8 +26,7 @@ type subject struct {
 	scheme string // of its URL; "" is plain text
 }
 
-// endlessTime is for how long a command runs that doesn't end by itself, though
-// the machine may be busy.
+// endlessTime is how long a command that never exits, such as watch, is left running.
 const endlessTime = 5 * time.Second
 
 // TestScript compares what etcdctl prints of an etcd and of a muster.
@@ -43,7 +42,7 @@ func TestScript(t *testing.T) {
 	play(t, subjects, script)
 }
 
-// play runs each line on both.
+// play runs each line of the script against both systems.
 func play(t *testing.T, subjects []*subject, script []string) {
 	for _, line := range script {
 		line, quiet := strings.CutPrefix(line, "~")
@@ -75,9 +74,8 @@ func newSubject(t *testing.T, ctl string, kind system.Kind) *subject {
 	}}
 }
 
-// run carries a line of the script out, and returns what it printed, without
-// what differs from system to system, and its exit code. One that could not be
-// run says so, with the code -1.
+// run executes a line of the script and returns the normalized output and the exit code. If
+// the command can't be run, the results are an error text and -1.
 func (s *subject) run(line string) (string, int) {
 	line, endless := strings.CutPrefix(line, "!")
 	command, input, _ := strings.Cut(line, "|")
@@ -131,7 +129,8 @@ var incidental = []struct {
 	{regexp.MustCompile(`[0-9.]+ (MB|kB|B)\b`), "SIZE"},
 }
 
-// A table is as wide as the IDs in it, of which one of sixteen is shorter.
+// These patterns normalize the width of tables, which varies because IDs are printed
+// without leading zeros.
 var (
 	rowOfTable = regexp.MustCompile(`(?m)^[┌├└│].*$`)
 	width      = regexp.MustCompile(`([ ─])[ ─]*`)
@@ -149,7 +148,7 @@ func (s *subject) normal(text string) string {
 	})
 }
 
-// However short its ID is by chance, what is printed of a member is the same.
+// The normalized output for a member doesn't depend on the length of its ID.
 func TestShortIDs(t *testing.T) {
 	member := func(id string) string {
 		rule := "├" + strings.Repeat("─", len(id)+2) + "┼─────────┤\n"

@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// TestRestore makes a new cluster of what etcdctl saved: muster alone, for
-// etcd restores with a tool of its own.
+// TestRestore restores a cluster from a snapshot that etcdctl saved. It tests only muster,
+// because etcd needs a separate tool to restore.
 func TestRestore(t *testing.T) {
 	ctl, err := system.Build("etcdctl", "test/etcd/tools", "go.etcd.io/etcd/etcdctl/v3")
 	if err != nil {
@@ -50,7 +50,8 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// withoutTerm drops the lines that are the cluster's: there is a new one.
+// withoutTerm removes the lines with the cluster ID, member ID and term, which a restore
+// changes.
 func withoutTerm(out string) string {
 	var kept []string
 	for line := range strings.Lines(out) {

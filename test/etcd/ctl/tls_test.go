@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// tlsScript is for servers that want a certificate, and know the user of it.
+// tlsScript is the script for servers that identify users by their client certificates.
 var tlsScript = []string{
 	"put a 1 --cacert={ca} --cert={root.cert} --key={root.key}",
 	"get a --cacert={ca} --cert={u.cert} --key={u.key}",

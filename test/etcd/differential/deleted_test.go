@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// TestDeletedAndPut asks muster alone what etcd 3.7 stops at for good: a
-// transaction that deletes everything from a key on, and puts a key of that
-// span with the value or the lease that it had. Nothing of it happens.
+// TestDeletedAndPut sends a transaction that deletes all keys from some key on, and then
+// puts a deleted key while keeping its old value or lease. The transaction must have no
+// effect. Only muster is tested, because etcd 3.7 crashes permanently.
 func TestDeletedAndPut(t *testing.T) {
 	conn, err := system.Start(t, system.Muster, 1).Members[0].Dial()
 	if err != nil {
@@ -52,8 +52,8 @@ var deletedAndPut = Step{Method: "KV/Txn", Req: &pb.TxnRequest{Success: []*pb.Re
 	{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("b"), Value: []byte("new"), PrevKv: true}}},
 }}}
 
-// TestDeletedThenPut has both put a key that the same transaction deleted, and
-// tell of it. No compaction comes after that: see stopsEtcd.
+// TestDeletedThenPut compares how both systems handle a put of a key that the same
+// transaction deleted. No compaction may follow: see stopsEtcd.
 func TestDeletedThenPut(t *testing.T) {
 	all := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 		Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: 1, PrevKv: true,

@@ -24,13 +24,13 @@ func TestAuth(t *testing.T)  { run(t, authProgram) }
 
 func TestLock(t *testing.T) { run(t, lockProgram) }
 
-// TestContest has clients wait for each other.
+// TestContest compares locks and elections under contention.
 func TestContest(t *testing.T) { runSome(t, (*seeds+2)/3, contestProgram) }
 
 // TestGateway sends JSON.
 func TestGateway(t *testing.T) { run(t, gatewayProgram) }
 
-// TestGuarded is about watches of users.
+// TestGuarded compares watches of users whose permissions change.
 func TestGuarded(t *testing.T) { runSome(t, (*seeds+3)/4, guardedProgram) }
 
 // TestCluster also asks the Maintenance service.
@@ -46,8 +46,8 @@ func TestCertificates(t *testing.T) {
 	newPairOf(t, kinds, 1).run(t, (*seeds+4)/5, certificateProgram)
 }
 
-// TestRestart stops and kills, and compares all that is there afterwards.
-// Like the others that wait more than they work it runs beside them.
+// TestRestart stops or kills the members and compares all data after the restart. It runs
+// in parallel because it mostly waits.
 func TestRestart(t *testing.T) {
 	t.Parallel()
 	runSome(t, (*seeds+14)/15, restartProgram)
@@ -59,28 +59,30 @@ func TestThree(t *testing.T) {
 	runOn(t, 3, (*seeds+4)/5, threeProgram)
 }
 
-// TestRestartThree plays in long runs alone: nearly all of its time is waiting.
+// TestRestartThree is skipped except in long runs, because it mostly waits.
 func TestRestartThree(t *testing.T) {
 	t.Parallel()
 	runOn(t, 3, *seeds/50, restartThreeProgram)
 }
 
-// TestMany plays fewer, for each has thousands of keys.
+// TestMany runs a tenth of the usual number of programs, because each has thousands of
+// keys.
 func TestMany(t *testing.T) { runSome(t, (*seeds+9)/10, manyProgram) }
 
-// TestLarge plays fewer, for each moves some 50 MB.
+// TestLarge runs a tenth of the usual number of programs, because each transfers about 50
+// MB.
 func TestLarge(t *testing.T) { runSome(t, (*seeds+9)/10, sizeProgram) }
 
-// tooMany programs that fail end a test.
+// tooMany is the number of failed programs that ends a test.
 const tooMany = 5
 
-// run plays the programs of an area. After one that fails the others are
-// played still, on fresh systems, up to a few.
+// run runs generated programs against both systems. After a failure it continues on fresh
+// systems, until tooMany programs have failed.
 func run(t *testing.T, make func(*gen) program) { runSome(t, *seeds, make) }
 
 func runSome(t *testing.T, seeds int, make func(*gen) program) { runOn(t, 1, seeds, make) }
 
-// runOn plays them on systems of that many members.
+// runOn is like run, with the given cluster size and number of seeds.
 func runOn(t *testing.T, size, seeds int, make func(*gen) program) {
 	if seeds == 0 {
 		t.Skip("no seeds")
@@ -119,7 +121,7 @@ func (p *pair) run(t *testing.T, seeds int, make func(*gen) program) {
 	t.Logf("%d programs, %d steps", seeds, steps)
 }
 
-// kindOf is the kind of system that -against names.
+// kindOf returns the kind of system that -against names.
 func kindOf(t *testing.T) system.Kind {
 	for _, k := range system.Kinds() {
 		if k.Name == *against {

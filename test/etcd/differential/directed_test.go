@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// TestDirected compares what programs have no steps for, or only by luck.
+// TestDirected compares behaviour that the random programs cover rarely or never.
 func TestDirected(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, kindOf(t), 1)
@@ -40,9 +40,8 @@ func (p *pair) testDowngrade(t *testing.T) {
 	}
 }
 
-// testHashes has the members hash what is there as of several revisions. Equal
-// are whether there is one, errors, and headers; of one system two hashes of the
-// same are, too.
+// testHashes calls HashKV at several revisions. The systems must agree on errors, headers
+// and the presence of a hash. Within one system, the same data must give the same hash.
 func (p *pair) testHashes(t *testing.T) {
 	p.t = t
 	sessions := p.mustBegin()
@@ -93,8 +92,8 @@ func (p *pair) testCompaction(t *testing.T) {
 		Step{Method: "KV/Range", Req: &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("c"), Revision: 3}})
 }
 
-// testSnapshot holds the stream of a snapshot to what both do: each message says
-// how many bytes are to come, and the last is the hash of the others.
+// testSnapshot checks the Snapshot stream of both systems: each message has the number of
+// remaining bytes, and the last message is the hash of the data.
 func (p *pair) testSnapshot(t *testing.T) {
 	p.t = t
 	for i, s := range p.mustBegin() {
@@ -138,8 +137,8 @@ func (s *session) checkSnapshot() error {
 	return nil
 }
 
-// testDeadlines has clients say how long they wait: not at all, or for long. By
-// gRPC it is the client that gives up, in whatever server; the gateway is one.
+// testDeadlines compares the responses to very short, very long and invalid timeouts. It
+// uses the JSON gateway, because a gRPC client would enforce the timeout itself.
 func (p *pair) testDeadlines(t *testing.T) {
 	p.t = t
 	sessions := p.mustBegin()
@@ -156,7 +155,7 @@ func (p *pair) testDeadlines(t *testing.T) {
 	}
 }
 
-// testMetadata sends what servers look at beside the request, by gRPC and by the
+// testMetadata compares how the systems handle request metadata, over gRPC and the JSON
 // gateway.
 func (p *pair) testMetadata(t *testing.T) {
 	p.t = t

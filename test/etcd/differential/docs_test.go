@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// TestDifferencesAreDocumented holds the list of what may differ and the one
-// that users read together, both ways.
+// TestDifferencesAreDocumented checks that Differences and docs/etcd-compatibility.md list
+// the same differences.
 func TestDifferencesAreDocumented(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(system.Root(), "docs/etcd-compatibility.md"))
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestExpiry lets leases end by themselves. When is not compared, but what a
-// watch tells of it is, and in which order: a lease's keys go at one revision.
+// TestExpiry lets leases expire and compares the watch events and their order, but not
+// their timing. All keys of a lease are deleted in one revision.
 func TestExpiry(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, kindOf(t), 1)
@@ -58,8 +58,8 @@ func expiryProgram(g *gen) program {
 	)}
 }
 
-// heirProgram has a client wait for a lock and for an office until the lease of
-// the one that has them ends.
+// heirProgram returns a program in which a client waits for a lock and an election until
+// the holder's lease expires.
 func heirProgram() program {
 	const locked, elected, observed = 1, 2, 0
 	lock := func(lease int64, call int) Step {
@@ -85,8 +85,8 @@ func heirProgram() program {
 	}}
 }
 
-// leftProgram has a client wait for a lock and for an office until its own lease
-// ends, and one that holds both go on without a lease.
+// leftProgram returns a program in which a client's lease expires while it waits for a lock
+// and an election, and in which the holder continues without a lease.
 func leftProgram() program {
 	const locked, elected = 1, 2
 	name := []byte("office")

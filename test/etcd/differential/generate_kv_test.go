@@ -159,7 +159,7 @@ func eachOp(t *pb.TxnRequest, do func(*pb.RequestOp)) {
 	}
 }
 
-// txn returns a transaction with others in it, at most depth levels deep.
+// txn returns a transaction with nested transactions, at most depth levels deep.
 func (g *gen) txn(depth int) *pb.TxnRequest {
 	t := &pb.TxnRequest{}
 	for range g.IntN(3) {
@@ -246,7 +246,7 @@ func opsProgram(g *gen) program {
 	return prog
 }
 
-// wideTxn returns a transaction with others in it, at most depth levels deep.
+// wideTxn returns a transaction with nested transactions, at most depth levels deep.
 func (g *gen) wideTxn(depth int) *pb.TxnRequest {
 	t := &pb.TxnRequest{}
 	for range g.width() {

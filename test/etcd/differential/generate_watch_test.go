@@ -26,8 +26,8 @@ func watchProgram(g *gen) program {
 	return prog
 }
 
-// hurries reports whether the watches must have sent all events before this step.
-// Otherwise it would be random whether they still send them.
+// hurries reports whether all pending watch events must be received before the step runs,
+// because the step could prevent their delivery.
 func hurries(step Step) bool {
 	r, _ := step.Req.(*pb.WatchRequest)
 	return step.Method == closeMethod || step.Method == "KV/Compact" || r.GetCancelRequest() != nil || r.GetCreateRequest() != nil

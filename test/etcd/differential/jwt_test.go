@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestJWT has callers told apart by signed tokens, of each kind of key that
-// there is; the last has members that only check them.
+// TestJWT compares authentication with JWTs, for each type of signing key. In the last case
+// the members can only verify tokens.
 func TestJWT(t *testing.T) {
 	t.Parallel()
 	for _, method := range []string{"RS256", "PS384", "ES512", "EdDSA", "HS256", "ES256 checked"} {

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestLimits is about servers that take little.
+// TestLimits compares servers that are configured with low request limits.
 func TestLimits(t *testing.T) {
 	p := newPairOf(t, kindsWith(t, fmt.Sprintf("--max-txn-ops=%d", fewOps), fmt.Sprintf("--max-request-bytes=%d", fewBytes)), 1)
 	p.run(t, (*seeds+2)/3, opsProgram)
@@ -21,7 +21,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// sized are requests that hold so many bytes that one chooses.
+// sized lists functions that each wrap a payload in a different kind of request.
 var sized = []func([]byte) Step{
 	func(b []byte) Step { return Step{Method: "KV/Put", Req: &pb.PutRequest{Key: []byte("a"), Value: b}} },
 	func(b []byte) Step { return Step{Method: "KV/Put", Req: &pb.PutRequest{Key: append(b, 'a')}} },
@@ -38,7 +38,7 @@ var sized = []func([]byte) Step{
 	},
 }
 
-// txnAround puts b in a transaction that is in others.
+// txnAround returns a transaction that contains b, nested depth levels deep.
 func txnAround(b []byte, depth int) *pb.TxnRequest {
 	op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("a"), Value: b}}}
 	for range depth {
@@ -47,12 +47,12 @@ func txnAround(b []byte, depth int) *pb.TxnRequest {
 	return &pb.TxnRequest{Success: []*pb.RequestOp{op}}
 }
 
-// wrapping is how many bytes etcd may add to a request before it looks how long
-// it is, and muster doesn't. Of two etcds one may add one more.
+// wrapping is the most bytes that etcd, unlike muster, adds to a request before checking
+// its size. The overhead can differ by one byte between two etcd servers.
 const wrapping = 40
 
-// compareLargest finds the longest request of a form that either takes. All that
-// are longer have to be refused alike.
+// compareLargest finds the largest payload that each system accepts in the request built by
+// form. The limits must be close, and both systems must refuse a larger request alike.
 func (p *pair) compareLargest(form func([]byte) Step) {
 	p.t.Helper()
 	var most [2]int
@@ -81,7 +81,7 @@ func (s *session) taken(step Step) bool {
 	return a.Err == nil && (step.JSON == nil || a.status() == "200")
 }
 
-// longMessages are requests of n bytes.
+// longMessages returns requests of n bytes.
 func longMessages(n int) []Step {
 	fill := func(set func([]byte) proto.Message) proto.Message {
 		m := set(make([]byte, n))

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// waiting is how many tests run at once that wait more than they work, on however
-// few processors, unless -parallel says otherwise.
+// waiting is the default for -parallel. It ignores the number of processors, because the
+// parallel tests mostly wait.
 const waiting = 8
 
 func TestMain(m *testing.M) {

@@ -185,8 +185,8 @@ var revisionFields = map[protoreflect.Name]bool{
 // farOff is larger than the revision of any store.
 const farOff = 1 << 61
 
-// shift returns a copy of m with by added to every revision that is positive and
-// not far off.
+// shift returns a copy of m with the given offset added to every revision that is positive
+// and not far off.
 func shift(m proto.Message, by int64) proto.Message {
 	out := proto.Clone(m)
 	visit(out.ProtoReflect(), func(m protoreflect.Message, f protoreflect.FieldDescriptor) {

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// outside are calls that are none of the API's services, or come in no form
-// that the programs' calls have.
+// outside lists calls that generated programs can't make, such as calls to services outside
+// the etcd API.
 var outside = []struct {
 	name string
 	call func(ctx context.Context, conn *grpc.ClientConn) (proto.Message, error)
@@ -67,7 +67,7 @@ func invoke(path string, req proto.Message, opts ...grpc.CallOption) func(contex
 	}
 }
 
-// TestOutside compares what the API's programs can't ask for.
+// TestOutside compares the calls that generated programs can't make.
 func TestOutside(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, kindOf(t), 1)
@@ -165,11 +165,12 @@ func TestJSONByHand(t *testing.T) {
 	}
 }
 
-// silence is how long both servers may take to begin to differ.
+// silence is how long to wait before concluding that neither server will respond.
 const silence = 3 * time.Second
 
-// both asks two at the same time. When neither has come to an end after a while,
-// both are silent; when one has, the other has more time, for it may be slow.
+// both calls ask on the two sessions concurrently and returns the results. If neither call
+// returns within the timeout silence, both are cancelled. Otherwise the slower call has
+// until callTimeout.
 func both(sessions [2]*session, ask func(context.Context, *session) (string, error)) (texts [2]string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -198,7 +199,8 @@ func givenUp(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// lines is the status, what of the head is the gateway's, and the first lines.
+// lines sends an HTTP request and returns, as one string, the response's status, the
+// gateway's headers and the first n lines of the body.
 func (s *session) lines(ctx context.Context, verb, path, body string, n int) (string, error) {
 	host := strings.TrimPrefix(s.conn.Target(), "passthrough:///")
 	req, err := http.NewRequestWithContext(ctx, verb, "http://"+host+path, strings.NewReader(body))

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// TestProgress has servers that tell of progress every second. When is not
-// compared, but which watches are told, at which revision, and in which order
-// with events.
+// TestProgress runs servers that send progress notifications every second. It checks which
+// watches are notified, at which revision, and in which order relative to events, but not
+// the timing.
 func TestProgress(t *testing.T) {
 	t.Parallel()
 	p := newPairOf(t, kindsWith(t, "--watch-progress-notify-interval=1s"), 1)
@@ -45,9 +45,9 @@ var notified = []*pb.WatchCreateRequest{
 	{WatchId: 6, Key: []byte("busy"), ProgressNotify: true},
 }
 
-// progress waits until the first watch was told of progress a few times, and
-// says which others were. It is an error if one is told of what it was not told, or of an
-// event that it should know.
+// progress opens the watches listed in notified and checks their progress notifications
+// against their events. If busy is true, it writes a key meanwhile. The Answer is always
+// empty.
 func (s *session) progress(busy bool) (Answer, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), system.Patience)
 	defer cancel()
@@ -76,7 +76,7 @@ func (s *session) progress(busy bool) (Answer, error) {
 	return Answer{}, nil
 }
 
-// keepBusy puts a key again and again until it is done.
+// keepBusy runs until done is closed. If busy is true, it puts a key every 50 ms.
 func (s *session) keepBusy(ctx context.Context, busy bool, done chan struct{}) error {
 	for {
 		select {
@@ -93,8 +93,8 @@ func (s *session) keepBusy(ctx context.Context, busy bool, done chan struct{}) e
 	}
 }
 
-// enoughProgress is how often the first watch is told: every other one that
-// is to be told is told with it, or the next time.
+// enoughProgress is how many progress notifications the first watch waits for. By then,
+// every other eligible watch must have been notified too.
 const enoughProgress = 4
 
 func (s *session) progressOf(stream pb.Watch_WatchClient, busy bool, done chan struct{}) error {

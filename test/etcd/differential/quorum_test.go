@@ -19,10 +19,9 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// leaderless are requests to a member that has lost the others. Those that wait
-// for a leader take as long as a server lets them, all at the same time. What
-// etcd lets wait until its client gives up is none of them: locks, campaigns, and some
-// changes of members.
+// leaderless returns requests for a member that has lost its quorum. They are sent
+// concurrently, because some block until the server's timeout. Requests that etcd blocks
+// indefinitely are omitted: locks, campaigns, and some membership changes.
 func leaderless() []Step {
 	put := &pb.PutRequest{Key: []byte("b")}
 	get := &pb.RangeRequest{Key: []byte("a")}
@@ -129,8 +128,8 @@ func createAndReceive(stream pb.Watch_WatchClient) error {
 	return err
 }
 
-// TestNoQuorum stops one member of three, and then another one; where
-// there are users, too.
+// TestNoQuorum stops first one and then two of three members, with and without
+// authentication.
 func TestNoQuorum(t *testing.T) {
 	t.Parallel()
 	for name, user := range map[string]string{"open": "", "guarded": "root"} {
@@ -141,7 +140,8 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
-// noQuorum has the user ask; "" nobody, where everybody may.
+// noQuorum runs TestNoQuorum's requests as the given user, or without authentication if
+// user is "".
 func noQuorum(t *testing.T, user string) {
 	p := newPair(t, kindOf(t), 3)
 	sessions := p.mustBegin()
@@ -212,7 +212,7 @@ func by(user string, steps ...Step) []Step {
 	return steps
 }
 
-// killLast kills the members from that one on.
+// killLast kills Members[from:] of both clusters.
 func (p *pair) killLast(from int) {
 	for _, c := range p.clusters {
 		for _, m := range c.Members[from:] {
@@ -221,9 +221,8 @@ func (p *pair) killLast(from int) {
 	}
 }
 
-// compareHealth compares what the first members say of themselves over HTTP: the
-// status, and the checks of etcd's that come out so or so. In how many words
-// is each server's own.
+// compareHealth compares the HTTP health endpoints of each system's first member: the
+// status and the results of etcd's checks, but not the wording.
 func (p *pair) compareHealth(sessions [2]*session) {
 	p.t.Helper()
 	for _, path := range []string{"/health", "/health?serializable=true", "/livez", "/readyz?verbose", "/readyz?exclude=linearizable_read", "/readyz/serializable_read", "/livez/nonsense"} {

@@ -10,16 +10,16 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 )
 
-// The quota of TestQuota, and the values that fill it, which can't be compressed.
-// How many of them a store takes is its own business: about 15. Another that is
-// larger than what is left then has no room, also if a store makes some by itself.
+// The quota of TestQuota and the sizes of its incompressible values. About 15 values of
+// fillBytes fit, depending on the store. A value of largeBytes then doesn't fit, even if
+// the store frees some space by itself.
 const (
 	quotaBytes = 4 << 20
 	fillBytes  = 256 << 10
 	largeBytes = 1 << 20
 )
 
-// TestQuota fills both, and makes room again.
+// TestQuota fills both systems to their quota and then frees space.
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	p := newPairOf(t, kindsWith(t, fmt.Sprintf("--quota-backend-bytes=%d", quotaBytes)), 1)
@@ -56,8 +56,8 @@ func TestQuota(t *testing.T) {
 	p.compare(sessions, Step{Method: "Maintenance/Defragment", Req: &pb.DefragmentRequest{}}, disarm, large, list)
 }
 
-// fill puts values until one is refused, and says how many were taken. How much a
-// server takes in until it measures again is no matter.
+// fill puts values until a put is refused. It returns the number of accepted puts and the
+// refusal.
 func (s *session) fill() (n int, refused Answer) {
 	for ; n <= 1000; n++ {
 		put := &pb.PutRequest{Key: fmt.Appendf(nil, "fill %d", n), Value: noise(fillBytes)}
@@ -74,7 +74,7 @@ func noise(n int) []byte {
 	return b
 }
 
-// full are requests to members of which there is no room, and the alarm raised.
+// full returns requests for a cluster that has exceeded its quota and raised the alarm.
 func full() []Step {
 	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("a")}}}
 	get := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a")}}}

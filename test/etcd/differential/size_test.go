@@ -6,9 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// TestRequestSize holds the limits on the size of a request to etcd's, at some
-// distance from the very byte: what a request takes besides its key and value
-// is each server's own.
+// TestRequestSize compares the request size limits with etcd's. It leaves a margin, because
+// the overhead per request differs between the servers.
 func TestRequestSize(t *testing.T) {
 	const limit = 3 << 19
 	p := newPair(t, kindOf(t), 1)

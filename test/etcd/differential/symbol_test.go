@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// What a server draws is named in the order in which it came up: a program
-// says chosenLease-0 for the first lease whose ID the server chose, and the
-// member's own ID is selfID; those of further members follow it.
+// Symbolic IDs stand for IDs that the server chooses, in order of appearance. chosenLease-0
+// is the first lease whose ID the server chose. selfID is the member's own ID, and the IDs
+// of further members follow it.
 const (
 	chosenLease = -1000
 	selfID      = 1

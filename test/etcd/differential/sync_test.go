@@ -22,7 +22,8 @@ import (
 // Nothing of that is promised, so nothing of it is asked of muster: it gets time
 // to tell as much as etcd told. If it tells more, the next step shows that.
 
-// markKey is the key that the marks watch.
+// markKey is the key watched by marks: extra watches whose events show that a stream has
+// delivered all earlier events.
 var markKey = []byte("\xff\xff\xff mark")
 
 const (

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// TestTokensEnd has tokens that nobody uses end, and one that is used go on. To ask
-// whether a token has ended is to use it, so that there are many.
+// TestTokensEnd checks that unused auth tokens expire and that a token in use does not. It
+// needs many tokens, because testing a token refreshes it.
 func TestTokensEnd(t *testing.T) {
 	t.Parallel()
 	kinds := kindsWith(t)
@@ -61,8 +61,8 @@ func TestTokensEnd(t *testing.T) {
 	p.compare(sessions, ask...)
 }
 
-// untilTokenEnds returns one of root's tokens that has ended. One that was used
-// all the time must not have, unless this process was kept from using it.
+// untilTokenEnds waits until an unused token of root expires, and returns that token. It
+// returns an error if a token in constant use expires, unless this process was stalled.
 func (s *session) untilTokenEnds() (string, error) {
 	const every, tries = 250 * time.Millisecond, 60
 	var unused []string

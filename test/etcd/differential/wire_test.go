@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A client in Go can't send a text that is not UTF-8, and another can. In a
-// program the rune notUTF8 stands for bytes that are none.
+// notUTF8 is a placeholder for invalid UTF-8 in a program's strings. Go's protobuf encoder
+// refuses such strings, but other clients can send them.
 const notUTF8 = "\ue000"
 
 var invalid = []byte("\xff\xfe\xfd") // as long as notUTF8, lest lengths change

@@ -10,7 +10,8 @@ import (
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
-// flagOf are the flags in a help, at the beginning of lines, with what follows.
+// flagOf matches a line of help text that begins with a flag. It captures the flag's name
+// and the rest of the line.
 var flagOf = regexp.MustCompile(`(?m)^ *--([a-z0-9-]+)(.*)$`)
 
 func help(t *testing.T, program string, args ...string) map[string]string {
@@ -26,8 +27,8 @@ func help(t *testing.T, program string, args ...string) map[string]string {
 	return flags
 }
 
-// Every flag in the help of etcd is one that muster knows, and needs no value where
-// etcd's doesn't.
+// muster knows every flag in etcd's help, and accepts a flag without a value wherever etcd
+// does.
 func TestEveryFlagOfEtcd(t *testing.T) {
 	etcd, err := system.Etcd.Build()
 	if err != nil {

@@ -15,12 +15,12 @@ var (
 	only    = flag.String("only", "", "which of Kubernetes' tests to run, as go test's -run")
 )
 
-// packages are those whose tests are run: what reads and writes etcd, and what
-// keeps a copy of it up to date by watches. With -short the first alone.
+// packages lists the Kubernetes packages to test: the etcd storage layer and the watch
+// cache. With -short, only the first is tested.
 var packages = []string{"k8s.io/apiserver/pkg/storage/etcd3", "k8s.io/apiserver/pkg/storage/cacher"}
 
-// elsewhere are tests that are not about the server: they take most of the
-// time, or look into the etcd that they expect in their own process.
+// elsewhere matches the tests to skip. They don't test the server, and either are slow or
+// need an in-process etcd.
 const elsewhere = "^(TestPrepareKey|TestCompactorAndLeaseManagerMetrics)$"
 
 // TestStorage runs the tests of Kubernetes' storage layer.
@@ -50,9 +50,8 @@ func TestStorage(t *testing.T) {
 	}
 }
 
-// servedByMuster fails unless musters have answered the tests' calls: a test
-// that ran on another server would say nothing about muster. It removes the
-// notes, which recordServed takes.
+// servedByMuster fails the test unless muster served the requests of pkg's tests. It reads
+// and then deletes the file notes, which recordServed wrote.
 func servedByMuster(t *testing.T, pkg, notes string) {
 	text, err := os.ReadFile(notes)
 	if err != nil {
@@ -87,8 +86,8 @@ func build(t *testing.T) string {
 	return out
 }
 
-// patched returns a go.mod by which k8s.io/apiserver is a copy in which our
-// server is in the place of theirs.
+// patched returns the path of a go.mod that replaces k8s.io/apiserver by a copy whose test
+// server is muster.
 func patched(t *testing.T) string {
 	list, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/apiserver").Output()
 	if err != nil {

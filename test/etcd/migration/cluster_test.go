@@ -221,7 +221,7 @@ func (c cluster) describe(compacted int64) (lines []string) {
 	return lines
 }
 
-// events returns the events of a watch that starts after one revision, up to another.
+// events returns the watch's events for the revisions in (after, last], as text.
 func events(t *testing.T, watch clientv3.WatchChan, after, last int64) (lines []string) {
 	t.Helper()
 	for after < last {

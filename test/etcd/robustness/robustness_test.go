@@ -48,7 +48,8 @@ func TestRobustness(t *testing.T) {
 	}
 }
 
-// check says which promise was broken.
+// check runs clients against a three-member cluster while members are killed, and returns
+// an error if etcd's validators reject the history.
 func check(t *testing.T, kind system.Kind) error {
 	c := system.Start(t, kind, 3)
 	set := client.NewSet(identity.NewIDProvider(), time.Now())
@@ -144,7 +145,7 @@ func watches(ctx context.Context, c *client.RecordingClient, i int) {
 	}
 }
 
-// killMembers kills one after the other, and starts it again, until ctx ends.
+// killMembers kills and restarts the members in turn until ctx ends.
 func killMembers(ctx context.Context, c *system.Cluster) error {
 	for i := 0; ctx.Err() == nil; i++ {
 		m := c.Members[i%len(c.Members)]
@@ -163,8 +164,8 @@ func killMembers(ctx context.Context, c *system.Cluster) error {
 	return nil
 }
 
-// everything is what was written, by revision, as a watch from the first
-// revision tells it.
+// everything returns all committed writes in revision order, by watching from the first
+// revision.
 func everything(ctx context.Context, c *client.RecordingClient) ([]model.EtcdRequest, error) {
 	ctx, cancel := context.WithTimeout(ctx, system.Patience)
 	defer cancel()
