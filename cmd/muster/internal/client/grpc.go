@@ -68,7 +68,7 @@ func (c *Client) Dial(ctx context.Context) (conn *grpc.ClientConn, err error) {
 		return connErr
 	}
 	err = c.firstReachable(connect)
-	for errors.Is(err, syscall.ECONNREFUSED) && sleep(ctx) {
+	for (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errOnlyHTTP)) && sleep(ctx) {
 		next := c.firstReachable(connect)
 		if timeout := net.Error(nil); !errors.As(next, &timeout) || !timeout.Timeout() {
 			err = next // after a timeout, the previous error is the reason
@@ -153,7 +153,7 @@ func (c *Client) connectError(ctx context.Context, endpoint string) error {
 	if err := c.request(ctx, endpoint, http.MethodGet, "/version", nil, new(server.Versions)); err != nil {
 		return err
 	}
-	return &unreachableError{endpoint, errors.New("HTTP works, but gRPC does not")}
+	return &unreachableError{endpoint, errOnlyHTTP}
 }
 
 // ReadError converts the gRPC error of a read into an error to show to the user.
