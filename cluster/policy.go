@@ -106,7 +106,7 @@ func (p *Policy) set(key, value string) error {
 		p.Floor, err = number(value)
 	case "stability":
 		if p.Stability, err = duration(value); p.Stability < 0 {
-			err = errors.New("the value never is not allowed, because no learner would ever be promoted")
+			err = errors.New("never: want a duration, or else no learner would ever be promoted")
 		}
 	case "dead-after":
 		p.DeadAfter, err = duration(value)

@@ -55,7 +55,7 @@ func (s *Snapshot) Verify() error {
 
 // changed returns the error for a file that differs from the manifest.
 func changed(name string, f File, size int64, sum uint32) error {
-	return fmt.Errorf("%w: %s has changed since it was written: bytes 0 to %d have the checksum %08x, but the manifest lists %08x for %d bytes",
+	return fmt.Errorf("%w: %s: bytes 0 to %d: the file has changed since it was written (its checksum is %08x, but the manifest lists %08x for %d bytes)",
 		ErrDamaged, name, size, sum, f.CRC32C, f.Size)
 }
 
