@@ -18,6 +18,10 @@
 //	POST /v1/leave                          removes this member from the cluster
 //	POST /v1/transfer?to={id}               transfers leadership
 //	POST /v1/abandon-genesis?gone={addr}    abandons the founding of a cluster when other founders are lost
+//	GET  /v1/migration                      the status of a migration from etcd
+//	POST /v1/migration                      starts a migration
+//	POST /v1/migration/finish               opens the cluster for writes after etcd's last one
+//	POST /v1/migration/abort                stops following etcd
 //
 // The port is open as soon as the node runs, even if the node is not in a cluster yet:
 // then /v1/why tells the reason.
