@@ -63,7 +63,7 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 			}
 			e.addr = parsed.Lower().String()
 		case file == "":
-			return nil, fmt.Errorf("%w: %s %q names no file", muster.ErrConfig, what, a)
+			return nil, fmt.Errorf("%w: %s %q: the path of the socket is missing", muster.ErrConfig, what, a)
 		default:
 			e.addr = file
 		}

@@ -100,7 +100,7 @@ func TestSocketsThatCantBeHad(t *testing.T) {
 	if b, err := os.ReadFile(file); err != nil || string(b) != "x" {
 		t.Errorf("the file is now %q, %v", b, err)
 	}
-	for addr, want := range map[string]string{"unix://": "names no file", "unixs://x": "no certificate", "ftp://x:1": "unix://"} {
+	for addr, want := range map[string]string{"unix://": "path of the socket is missing", "unixs://x": "no certificate", "ftp://x:1": "unix://"} {
 		if err := (Config{Listen: addr}).validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", addr, err)
 		}

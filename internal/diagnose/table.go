@@ -174,7 +174,7 @@ var table = []struct {
 			askThatNode},
 		{"no_standby", "{member} is a voter and {does not respond}; no learner is ready to take its place", "{start it again}; " + goneForGood},
 		{"no_standby:stop", "no learner is ready to take the place of {member}",
-			"add a member; or stop {name} without a replacement, and it stays a voter"},
+			"add a member first; otherwise {name} remains a voter while it is stopped"},
 		{"kept_for_floor", "{member} is a voter although {target} are enough, because the policy keeps at least {min:voter}",
 			"to have fewer voters, run `muster policy set floor={target}`"},
 		{"zone_has_half", "{zone} has {count} of {voters:vote}: if it fails, the cluster has no quorum",

@@ -108,7 +108,7 @@ func (c *comparison) compareRange(ctx context.Context, from, end []byte, revisio
 	}
 	for i, kv := range ours {
 		if i >= len(theirs.Kvs) || !proto.Equal(kv, theirs.Kvs[i]) {
-			return fmt.Errorf("%w at revision %d, at or before the key that muster wrote in revision %d", errDiffers, revision, kv.ModRevision)
+			return fmt.Errorf("%w at revision %d: the comparison failed at a key whose mod_revision in muster is %d", errDiffers, revision, kv.ModRevision)
 		}
 	}
 	return nil

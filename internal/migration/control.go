@@ -66,7 +66,7 @@ func (m *Migrator) checkNewCluster(ctx context.Context) error {
 	}
 	for _, member := range m.Node.Status().Members {
 		if _, err := m.Node.Ask(ctx, member.ID, []byte{RequestType}); err != nil {
-			return refusedf("all members must run, and with a release that supports migrations, but %s does not: %v", member.Name, err)
+			return refusedf("member %s is down, or its release does not support migrations; start or upgrade it: %v", member.Name, err)
 		}
 	}
 	return nil

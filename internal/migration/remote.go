@@ -100,7 +100,7 @@ func connectTo(ctx context.Context, c record.Cluster, endpoint string) (*remote,
 	return r, nil
 }
 
-var errNeedsRoot = errors.New("authentication is enabled there; use --user to name a user with the role root")
+var errNeedsRoot = errors.New("that cluster requires authentication; use --user to name a user with the role root")
 
 func tlsConfig(c record.Credentials) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: c.Insecure}

@@ -141,7 +141,7 @@ func (out *Batch) add(tag byte, item []byte) error {
 		out.Forwards = append(out.Forwards, f)
 	case itemReject:
 		if len(item) != 25 {
-			return fmt.Errorf("%w: reject of %d bytes", ErrCorruptBatch, len(item))
+			return fmt.Errorf("%w: a rejection of commands has the invalid length %d", ErrCorruptBatch, len(item))
 		}
 		r := ForwardReject{Count: binary.LittleEndian.Uint64(item[16:]), Overloaded: item[24] == 1}
 		r.First.Origin = cluster.NodeID(binary.LittleEndian.Uint64(item))

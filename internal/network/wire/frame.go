@@ -110,7 +110,7 @@ func ReadJSON(r io.Reader, kind Kind, v any) error {
 		return err
 	}
 	if k != kind {
-		return fmt.Errorf("%w: kind %d, want %d", ErrCorruptFrame, k, kind)
+		return fmt.Errorf("%w: got a frame of kind %d, want %d", ErrCorruptFrame, k, kind)
 	}
 	if err := json.Unmarshal(b, v); err != nil {
 		return fmt.Errorf("%w: %w", ErrCorruptFrame, err)

@@ -63,7 +63,7 @@ func AppendAnswer(dst []byte, a Answer) []byte {
 // Body is a part of the payload.
 func DecodeQuestion(payload []byte) (Question, error) {
 	if len(payload) < 8 {
-		return Question{}, fmt.Errorf("%w: question of %d bytes", ErrCorruptFrame, len(payload))
+		return Question{}, fmt.Errorf("%w: a request has the invalid length %d", ErrCorruptFrame, len(payload))
 	}
 	return Question{Number: binary.LittleEndian.Uint64(payload), Body: payload[8:]}, nil
 }
@@ -71,7 +71,7 @@ func DecodeQuestion(payload []byte) (Question, error) {
 // DecodeAnswer decodes the payload of a frame from [AppendAnswer]. Body is a part of it.
 func DecodeAnswer(payload []byte) (Answer, error) {
 	if len(payload) < 9 {
-		return Answer{}, fmt.Errorf("%w: answer of %d bytes", ErrCorruptFrame, len(payload))
+		return Answer{}, fmt.Errorf("%w: a response has the invalid length %d", ErrCorruptFrame, len(payload))
 	}
 	return Answer{Number: binary.LittleEndian.Uint64(payload), Verdict: Verdict(payload[8]), Body: payload[9:]}, nil
 }

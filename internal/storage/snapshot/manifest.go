@@ -149,7 +149,7 @@ func (m *manifest) check() error {
 			return fmt.Errorf("%w: file %q is out of order or listed twice", ErrInvalid, f.Path)
 		}
 		if f.Size < 0 || f.Size > maxTotal-total {
-			return fmt.Errorf("%w: file %q of %d bytes", ErrInvalid, f.Path, f.Size)
+			return fmt.Errorf("%w: the manifest lists an invalid file %q of %d bytes", ErrInvalid, f.Path, f.Size)
 		}
 		total += f.Size
 		isFile[f.Path] = true

@@ -89,7 +89,7 @@ func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
 	}
 	s.Meta, s.Files = m.Meta, m.Files
 	if want := dirName(s.Index, s.Term); filepath.Base(dir) != want {
-		return nil, fmt.Errorf("%w: %s belongs to %s", ErrDamaged, name, want)
+		return nil, fmt.Errorf("%w: the manifest %s belongs to another snapshot, %s", ErrDamaged, name, want)
 	}
 	for _, f := range s.Files {
 		info, err := fs.Stat(filepath.Join(s.Dir(), f.Path))

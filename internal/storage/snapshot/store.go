@@ -210,5 +210,5 @@ func (s *Store) existing(m Meta) (*Snapshot, error) {
 	case newest.Index == m.Index && newest.Term == m.Term:
 		return newest, nil
 	}
-	return nil, fmt.Errorf("%w: at index %d", ErrStale, newest.Index)
+	return nil, fmt.Errorf("%w: the newest one is at index %d", ErrStale, newest.Index)
 }

@@ -88,7 +88,7 @@ func (s *stream) receiveChunk(limit int) ([]byte, error) {
 		}
 		return nil, fmt.Errorf("%w: unexpected packet", wire.ErrCorruptFrame)
 	case kind != wire.KindChunk:
-		return nil, fmt.Errorf("%w: kind %d, want %d", wire.ErrCorruptFrame, kind, wire.KindChunk)
+		return nil, fmt.Errorf("%w: got a frame of kind %d, want %d", wire.ErrCorruptFrame, kind, wire.KindChunk)
 	case len(b) > limit:
 		return nil, fmt.Errorf("%w: chunk of %d bytes, want at most %d", wire.ErrCorruptFrame, len(b), limit)
 	}
