@@ -92,9 +92,9 @@ func (m *Membership) At(addr string, besides NodeID) (NodeID, bool) {
 }
 
 // Admit adds mem as a learner and returns the member as stored. If mem's address was
-// announced with `member add`, the announcement supplies the fields Alias and Wanted.
-// Otherwise mem inherits these fields from an existing learner with the same name, which is
-// the case after that learner has lost its disk.
+// announced with `member add`, [Member.Alias] and [Member.Wanted] come from the
+// announcement. Without an announcement, they come from an existing learner with the same
+// name, so that a learner keeps them when it rejoins after losing its disk.
 func (m *Membership) Admit(mem Member) Member {
 	mem.Role = Learner
 	mem.Alias, mem.Wanted, mem.MovesTo = 0, 0, ""

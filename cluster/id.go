@@ -9,8 +9,8 @@ import (
 	"strconv"
 )
 
-// NodeID is the Raft ID of a member. It is derived from the node's
-// [Incarnation], is never 0, and is not reused after the node's disk is lost.
+// NodeID is the Raft ID of a member. It is derived from the random ID of the node's data
+// directory (see [Incarnation]), so it is not reused after the disk is lost. It is never 0.
 type NodeID uint64
 
 // String returns the ID as 16 lower-case hex digits, as etcdctl prints it.

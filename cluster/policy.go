@@ -42,8 +42,8 @@ type Policy struct {
 	Paused string `json:"paused,omitempty"`
 }
 
-// DefaultTargetVoters is the default of [Policy.TargetVoters] for five members
-// or more.
+// DefaultTargetVoters is the number of voters that a cluster aims for if
+// [Policy.TargetVoters] is 0. A cluster with too few members aims for 3 voters, or 1.
 const DefaultTargetVoters = 5
 
 // Duration is a time.Duration whose text form is like "1m30s", or "never" for

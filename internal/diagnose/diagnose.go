@@ -1,12 +1,12 @@
-// Package diagnose explains what a node or a cluster waits for, and what ends
-// the wait.
+// Package diagnose explains what a node or a cluster waits for, and what ends the wait.
 //
-// [Why] and [Survey] are pure functions from the [State] of a node to reasons. The
-// codes, texts and ways out of all reasons are in table.go, from which a test writes
-// the tables of docs/why.md.
+// Each explanation is an [event.Reason]: a code, a text, and advice for the operator. [Why]
+// and [Survey] are pure functions from the [State] of a node to reasons. The message
+// templates of all reasons are in table.go, from which a test writes the tables of
+// docs/why.md.
 //
-// The packages in internal/core know a reason as a result of their own decisions. They
-// name its row of the table and pass the facts to [Reason].
+// The packages in internal/core already know why they wait. They call [Reason] with the
+// name of a template and the values for its placeholders.
 package diagnose
 
 import (
@@ -21,16 +21,16 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Part names a phrase in the map parts. If the value of a fact is a Part, that phrase is
-// inserted.
+// Part is the name of a reusable phrase in table.go. If a Part is passed to [Reason] as the
+// value of a placeholder, the phrase is inserted instead of its name.
 type Part string
 
-// Reason returns the reason in the row of the table that is called key. Facts are
-// names and values in turn, as in log/slog. They replace the names in braces in
-// the row's text and way out; facts that the row doesn't mention are ignored.
+// Reason builds an explanation for operators from a message template in table.go.
 //
-// The key is the code of the reason. A code with several rows has keys such as
-// "voter_stalled:now".
+// The key argument selects the template. It is a reason code, with a suffix if the code has
+// several templates, as in "voter_stalled:now". The remaining arguments are name-value
+// pairs, as in log/slog. Each value replaces the placeholder {name} in the template. Pairs
+// without a placeholder are ignored.
 func Reason(key string, facts ...any) event.Reason {
 	code, _, _ := strings.Cut(key, ":")
 	r, ok := rows[key]
@@ -40,21 +40,23 @@ func Reason(key string, facts ...any) event.Reason {
 	return event.Reason{Code: code, Text: fill(r.text, facts), WayOut: fill(cmp.Or(r.wayOut, rows[code].wayOut), facts)}
 }
 
-// About returns a [Reason] about the node id at addr.
+// About fills in a message template like [Reason], and adds the ID and address of the node
+// that the message concerns.
 func About(id cluster.NodeID, addr, key string, facts ...any) event.Reason {
 	r := Reason(key, facts...)
 	r.Peer, r.Addr = id, addr
 	return r
 }
 
-// Refused returns the [Reason] why a request about the member id is refused.
+// Refused explains why a request that concerns the member with the given ID is refused. It
+// fills in a message template like [Reason], and supplies the value for {ID}.
 func Refused(id cluster.NodeID, key string, facts ...any) *event.Reason {
 	r := About(id, "", key, append(facts, "ID", id)...)
 	return &r
 }
 
-// Fix returns the phrase that says what to do about a refused connection. The phrase may need
-// the fact "name", the name of the refused member.
+// Fix returns the name of the phrase that tells an operator how to fix a refused
+// connection. The phrase may contain the placeholder {name}, for the refused member's name.
 func Fix(code wire.RefusalCode) Part {
 	if fix := Part("fix:" + code); parts[fix] != "" {
 		return fix
@@ -68,7 +70,8 @@ func WayOut(code wire.RefusalCode, name string) string {
 	return value("fix", []any{"fix", Fix(code), "name", name})
 }
 
-// fill replaces the names of facts in text by their values.
+// fill replaces each {name} placeholder in text with its value. The second argument holds
+// alternating names and values.
 func fill(text string, facts []any) string {
 	before, rest, found := strings.Cut(text, "{")
 	if !found {
@@ -85,8 +88,9 @@ func fill(text string, facts []any) string {
 	return b.String()
 }
 
-// value returns the value of a fact as text. With a name such as "voters:voter",
-// it returns the number and the noun, as in "3 voters".
+// value returns the text for a template placeholder, looked up in a list of alternating
+// names and values. A placeholder for a number may add a noun after a colon: "voters:voter"
+// yields "1 voter" or "3 voters".
 func value(name string, facts []any) string {
 	name, noun, counted := strings.Cut(name, ":")
 	for i := 0; i+1 < len(facts); i += 2 {

@@ -55,8 +55,8 @@ func whyPeers(s *State) (out []event.Reason) {
 	return out
 }
 
-// linkProblem returns the key of the reason why there is no working connection with a peer, or
-// "" if there is nothing to report.
+// linkProblem returns the name of the message template (see [Reason]) that explains why the
+// connection with p doesn't work, or "" if there is nothing to report.
 func linkProblem(s *State, p Peer) string {
 	replaced := func(m cluster.Member) bool { return m.Replaces == p.Peer }
 	switch {

@@ -8,8 +8,9 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// Survey returns the reasons that follow only from the state of a member and the reports of
-// the others together: broken connections, members that don't hear the leader, and split votes.
+// Survey compares this member's state with the reports of the other members, and explains
+// the problems that no member can see alone: broken connections, members that don't hear
+// the leader, and split votes.
 func Survey(s *State, reports []event.Witness) []event.Reason {
 	seen := map[cluster.NodeID]*cluster.Reach{s.Reach.Self: &s.Reach}
 	hasLeader := s.Reach.Leader != 0
@@ -146,14 +147,16 @@ func (p pair) whyOneWay() event.Reason {
 	return whyBetween("one_way_link:members", from, to, broken.millis, broken.err)
 }
 
-// whyBetween returns the reason under key about the connection between two members. since is
-// the age of the problem in milliseconds.
+// whyBetween explains a problem with the connection between two members. Its arguments are
+// the name of the message template, the two members, the age of the problem in
+// milliseconds, and the error text, if known.
 func whyBetween(key string, from, to cluster.Member, since int64, err string) event.Reason {
 	return About(from.ID, from.PeerAddr, key, "from", from.Name, "from addr", from.PeerAddr, "to", to.Name, "to addr", to.PeerAddr,
 		"time", millis(since), "error", cmp.Or(err, "the cause is not known"))
 }
 
-// whyUnreachable returns one reason that names all members that can't reach the member gone.
+// whyUnreachable returns one reason that names all members that can't reach the given
+// member.
 func whyUnreachable(gone cluster.Member, pairs []pair) event.Reason {
 	var by []string
 	var err string

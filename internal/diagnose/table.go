@@ -1,7 +1,7 @@
 package diagnose
 
-// row is what `muster why` prints for a reason. Names in braces are replaced by
-// facts.
+// row is the template of one message that `muster why` prints. Names in braces are
+// placeholders, which [Reason] fills in.
 type row struct {
 	key    string // the code; a colon and a word are added if a code has several rows
 	text   string
@@ -21,7 +21,8 @@ const (
 	noTLS         = "no connection with {node}: {cause}"
 )
 
-// table has all reasons, in the sections of docs/why.md.
+// table holds the templates of all `muster why` messages, grouped by the sections of
+// docs/why.md.
 var table = []struct {
 	title string
 	rows  []row
@@ -338,7 +339,7 @@ var table = []struct {
 	}},
 }
 
-// parts are texts within other texts.
+// parts holds the reusable phrases that can be inserted into message templates.
 var parts = map[Part]string{
 	"absent:silent":  "has not responded for {silent}",
 	"absent:stalled": "has had a stalled disk for {silent}",
@@ -386,7 +387,7 @@ var parts = map[Part]string{
 	"fix:busy":                "wait: it is tried again; if it takes long, find out who opens so many connections to the peer port",
 }
 
-// rows has the rows of the table by their keys.
+// rows indexes the message templates by row.key.
 var rows = func() map[string]row {
 	all := map[string]row{}
 	for _, section := range table {

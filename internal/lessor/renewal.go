@@ -158,7 +158,8 @@ func (l *Lessor) renewLocked(ids []int64) (results []Result, reset *pb.LeaseChec
 
 func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadline <= l.now }
 
-// hasCheckpoint reports whether a checkpoint is recorded, or may still be applied.
+// hasCheckpoint reports whether a checkpoint of the lease's remaining TTL has been applied,
+// or was proposed and may still be applied.
 func (e *lease) hasCheckpoint() bool { return e.checkpoint != 0 || e.checkpointSeq != 0 }
 
 // wasReset records that a command that clears lease checkpoints was applied. Its

@@ -30,10 +30,10 @@ type mark struct {
 // position.
 const markInterval = 3 * time.Second
 
-// withMarks returns p with the position samples (marks) of the previous progress
-// value, which is the first argument. It takes a new sample if markInterval has passed
-// since the last sample. If the transfer is of another snapshot or has moved
-// backwards, the old samples are discarded.
+// withMarks returns p with p.marks set: the two samples of time and bytes transferred from
+// which the speed is computed. It copies the samples from the previous progress value (the
+// first argument), and drops the older one for a new one every markInterval. Sampling
+// starts over if the snapshot has changed or the byte count has gone down.
 func (p progress) withMarks(was progress, now time.Time) progress {
 	p.marks = was.marks
 	switch {

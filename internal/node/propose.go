@@ -162,7 +162,7 @@ func (n *Node) cancelProposal(p *proposal) {
 	}
 }
 
-// waiters holds the unfinished proposals of this node by number.
+// waiters holds the unfinished proposals of this node by sequence number.
 type waiters struct {
 	mu    sync.Mutex
 	first uint64      // number of list[0]
@@ -170,8 +170,8 @@ type waiters struct {
 	live  int         // number of proposals in list
 }
 
-// add adds proposals in ascending order of their numbers, which must be higher than all
-// earlier ones. It skips proposals without a number.
+// add adds proposals in ascending order of their sequence numbers, which must be higher
+// than all earlier ones. It skips proposals that were not assigned a sequence number.
 func (w *waiters) add(ps []*proposal) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -73,8 +73,8 @@ func (f *Formation) affectedFounders() []wire.Identity {
 	return distinct(slices.Concat(append([][]wire.Identity{f.accepted.Founders}, f.accepted.Instead...)...))
 }
 
-// distinct returns ids without duplicates. Of several identities with the same
-// incarnation, it keeps the first.
+// distinct returns ids without duplicates. Of several entries with the same data directory
+// ID (Incarnation), it keeps the first.
 func distinct(ids []wire.Identity) []wire.Identity {
 	var out []wire.Identity
 	for _, x := range ids {
@@ -85,9 +85,9 @@ func distinct(ids []wire.Identity) []wire.Identity {
 	return out
 }
 
-// resolveNames returns the founders with the given names or incarnations. A name that
-// several founders have used resolves to the unresponsive founders of that name, if
-// there are any.
+// resolveNames looks up founders by name or by data directory ID (Incarnation). If several
+// founders have used a name and some of them don't respond, the name selects only those,
+// because the operator is naming lost founders.
 func (f *Formation) resolveNames(gone []string) ([]wire.Identity, error) {
 	var resolved []wire.Identity
 	for _, name := range gone {
@@ -106,7 +106,8 @@ func (f *Formation) resolveNames(gone []string) ([]wire.Identity, error) {
 	return distinct(resolved), nil
 }
 
-// livePeer returns the peer at which the node x responds, or nil.
+// livePeer returns the entry of f.peers for an address at which node x currently responds,
+// or nil.
 func (f *Formation) livePeer(x wire.Identity) *peer {
 	return f.findPeer(func(p *peer) bool { return p.live && sameIncarnation(p.hello.Self, x) })
 }

@@ -28,8 +28,8 @@ const (
 	codePinned            = "pinned"
 )
 
-// handlePrepare responds to Prepare. A promise is saved before the response is
-// sent, because Effects.Save comes first.
+// handlePrepare responds to a Prepare request. A new promise is durable before the response
+// is sent, because the caller writes [Effects.Save] before it sends anything.
 func (f *Formation) handlePrepare(h wire.Hello, r wire.Prepare) wire.Promise {
 	code, why := f.checkPrepare(h, r)
 	if code == "" && r.Ballot.Compare(f.d.Promised) < 0 {

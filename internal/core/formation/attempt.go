@@ -36,8 +36,8 @@ type blocked struct {
 	reported  []wire.Identity // founders of every genesis in a promise
 }
 
-// takeoverRetries staggers the founders' attempts to coordinate. A founder waits this
-// many retry intervals for each founder with a lower incarnation than its own.
+// takeoverRetries staggers the founders' attempts to found the cluster. The founders take
+// turns in the order of their data directory IDs, this many retry intervals apart.
 const takeoverRetries = 2
 
 // maxBackoff limits how many times the delay before a founding attempt doubles. The
@@ -65,9 +65,9 @@ func (f *Formation) coordinate() {
 }
 
 // startDelay returns how many idle ticks must pass before this node starts a founding
-// attempt. The delay grows with the node's position among the founders, which are
-// sorted by incarnation, and with each attempt that lost to a higher ballot. It is
-// also longer in Dynamic mode, and while another node's attempt is in progress.
+// attempt. The delay grows with the node's position in the list of founders, and with each
+// attempt that lost to a higher ballot. It is also longer while another node's attempt is
+// in progress, and in Dynamic mode, to leave time for nodes that are just starting.
 func (f *Formation) startDelay(founders []founder) int {
 	rank := slices.IndexFunc(founders, func(x founder) bool { return x.id.Incarnation == f.cfg.Self.Incarnation })
 	step := takeoverRetries * retryTicks
@@ -103,9 +103,10 @@ func (f *Formation) resetWaits(q requestKind) {
 	}
 }
 
-// attemptOutdated reports whether the founders have changed since the current attempt
-// began. In Dynamic mode, before the Accept round, any change to the set of founders
-// counts. Otherwise only a different incarnation at a founder's address counts.
+// attemptOutdated reports whether the founders have changed since the current founding
+// attempt began. Normally the founders are fixed, and it checks only whether a node with
+// another data directory has responded at a founder's address. In Dynamic mode they are not
+// fixed until the Accept round, so before that round it selects them again and compares.
 func (f *Formation) attemptOutdated() bool {
 	if f.cfg.Mode == Dynamic && f.attempt.genesis == nil {
 		now, _ := f.founders()

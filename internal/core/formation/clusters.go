@@ -67,10 +67,10 @@ func (f *Formation) rolledBack() bool {
 	return f.d.Stage != wire.Accepted && f.findPeer(func(p *peer) bool { return p.inCluster(f.cfg.Cluster) && p.namesSelf }) != nil
 }
 
-// joinTarget returns the ID of the cluster to join, or false if this node can't join
-// any. If a pin file ties the node to a cluster, only that cluster qualifies.
-// Otherwise exactly one cluster with the configured name must respond, and the node
-// must hold no founding proposal that may have been committed.
+// joinTarget returns the ID of the cluster to join, or false if this node can't join any. A
+// node whose former cluster is recorded in a pin file may join only that cluster. A node
+// without such a record may join if exactly one cluster with the configured name responds,
+// and the node holds no founding proposal that may have been committed.
 func (f *Formation) joinTarget() (cluster.ClusterID, bool) {
 	ids := f.clusters()
 	switch {

@@ -5,9 +5,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Durable is the saved state of a node's founding or joining. The caller stores
-// it as JSON in the data directory, next to the incarnation. The zero value is
-// the state of a blank node.
+// Durable is the saved state of a node's founding or joining. The caller stores it as JSON
+// in the data directory. The zero value is the state of a node that has begun neither.
 type Durable struct {
 	Stage    wire.Stage  `json:"stage"`    // "" means wire.Blank
 	Promised wire.Ballot `json:"promised"` // lower ballots are refused; never decreases

@@ -7,10 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// dynamicFounders implements the founders method for Dynamic mode. If this node has
-// accepted a founding proposal, the result is that of acceptedFounders. If only a peer
-// has accepted a proposal, the result is a problem, so that this node waits for the
-// peer.
+// dynamicFounders selects the nodes that found the cluster in Dynamic mode, or returns the
+// problems that prevent founding. A node that has accepted a founding proposal keeps to
+// that proposal's founders (see acceptedFounders). If only another node has accepted a
+// proposal, that is reported as a problem, so that this node waits.
 func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	eligible := f.eligible()
 	if f.accepted != nil {
@@ -83,10 +83,10 @@ func (f *Formation) unavailablePeers() []problem {
 
 func (f *Formation) selfFounder() founder { return founder{addr: f.cfg.Self.PeerAddr, id: f.cfg.Self} }
 
-// pickFounders returns the expected number of nodes that all see each other, or
-// nil if it finds none. It starts with the lowest incarnation and adds each
-// node that sees, and is seen by, all those picked before. If that doesn't
-// yield enough nodes, it starts again from the next incarnation.
+// pickFounders returns Config.Expect nodes that can all reach each other, or nil if it
+// finds no such set. It goes through the nodes in the order of their data directory IDs,
+// and adds each node that reaches, and is reached by, all those picked before. If that
+// doesn't yield enough nodes, it starts again from the next node.
 func (f *Formation) pickFounders(eligible []*peer) []founder {
 	all := []founder{f.selfFounder()}
 	for _, p := range eligible {
@@ -139,8 +139,8 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 }
 
 // checkDistinct appends a problem for each founder that shares its identity, name or
-// address with another founder. If the list of problems is then empty, it returns the
-// founders sorted by incarnation. Otherwise it returns only the problems.
+// address with another founder. If there are any problems, old or new, it returns only
+// those. If there are none, it returns the founders sorted by data directory ID.
 func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]founder, []problem) {
 	for i, x := range founders {
 		if code, with := findConflict(x, founders[:i]); code != "" {
@@ -154,8 +154,8 @@ func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]fou
 	return founders, nil
 }
 
-// findOrSelf returns the peer at addr. If there is no such peer, addr is taken to be
-// this node's own address, and findOrSelf returns a new peer for this node.
+// findOrSelf returns the entry of f.peers for addr. An unknown address is taken to be this
+// node's own, and yields a temporary entry that stands for this node.
 func (f *Formation) findOrSelf(addr string) *peer {
 	if p := f.find(addr); p != nil {
 		return p
@@ -163,10 +163,13 @@ func (f *Formation) findOrSelf(addr string) *peer {
 	return &peer{addr: addr, self: true}
 }
 
-// checkFounders checks the founders listed in a Prepare request, and returns an empty
-// code if this node may promise. This node must be able to reach every other founder.
-// Also, the visible nodes must be too few to found two clusters, unless a listed
-// founder has already accepted a founding proposal.
+// checkFounders checks the founders listed in a Prepare request in Dynamic mode. It returns
+// a refusal code and an explanation, or empty strings if this node may promise the ballot.
+//
+// The list must have Config.Expect founders, all reachable from this node. Further checks
+// guard against starting a second cluster: for example, fewer than twice that many nodes
+// may be waiting to found one. These checks are skipped if a listed founder has already
+// accepted a proposal, so that a founding in progress can finish.
 func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 	if len(founders) != f.cfg.Expect {
 		return codeExpect, f.describeFounding()

@@ -59,8 +59,8 @@ type problem struct {
 	missing wire.Identity // for whyCoFounder: the missing founder
 }
 
-// founders returns the nodes that can found a cluster now, sorted by
-// incarnation, or the problems that prevent it.
+// founders returns the nodes that can found a cluster now, sorted by data directory ID, or
+// the problems that prevent founding.
 func (f *Formation) founders() ([]founder, []problem) {
 	if f.cfg.Mode == Dynamic {
 		return f.dynamicFounders()

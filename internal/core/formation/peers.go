@@ -84,8 +84,8 @@ func (f *Formation) findPeer(ok func(*peer) bool) *peer {
 	return nil
 }
 
-// find returns the peer at addr, or nil. The pointer is valid until the next
-// call of learn.
+// find returns the entry of f.peers for addr, or nil. The pointer is valid until
+// [Formation.learn] is next called.
 func (f *Formation) find(addr string) *peer {
 	i, ok := slices.BinarySearchFunc(f.peers, addr, compareAddr)
 	if !ok {
@@ -94,8 +94,8 @@ func (f *Formation) find(addr string) *peer {
 	return &f.peers[i]
 }
 
-// learn adds an address that a peer or discovery has reported. It invalidates
-// all pointers to peers.
+// learn adds an address that another node or discovery has reported. It invalidates all
+// pointers into f.peers.
 func (f *Formation) learn(addr string) {
 	if addr == "" || addr == f.cfg.Self.PeerAddr || f.find(addr) != nil || !f.makeRoom() {
 		return
@@ -169,10 +169,9 @@ func (f *Formation) probeAll() {
 // needed reports whether the node at p's address may be needed as a founder.
 func (f *Formation) needed(p *peer) bool { return p.configured() || f.cfg.Mode == Dynamic }
 
-// retrySilentPeers clears the probe delay of unresponsive peers when a request
-// arrives, because the sender may be such a peer that has just started. The argument
-// is the sender's incarnation. If the sender already responds to probes, nothing
-// changes.
+// retrySilentPeers clears the probe delay of unresponsive addresses when a request arrives,
+// because the sender may have just started at one of them. The argument identifies the
+// sender. If the sender already responds to probes, nothing changes.
 func (f *Formation) retrySilentPeers(who cluster.Incarnation) {
 	if f.findPeer(func(p *peer) bool { return p.live && p.hello.Self.Incarnation == who }) != nil {
 		return

@@ -19,9 +19,8 @@ func (f *Formation) dynamicProblemWith(p *peer) string {
 	return whyExpectDiffers
 }
 
-// eligible returns the peers that respond and could found a cluster with this
-// node, sorted by incarnation and without duplicates. It does not include this
-// node.
+// eligible returns the other nodes that respond and could found a cluster with this node,
+// sorted by data directory ID and without duplicates.
 func (f *Formation) eligible() []*peer {
 	var eligible []*peer
 	for p := range f.allPeers() {
@@ -40,8 +39,9 @@ func (f *Formation) eligible() []*peer {
 	return eligible
 }
 
-// visible returns the incarnations of all nodes that could found a cluster, as
-// seen by this node and by its eligible peers, sorted. It includes this node.
+// visible returns the sorted data directory IDs of all nodes known to be available as
+// founders: this node, the given peers, and the nodes that those peers report they can
+// reach.
 func (f *Formation) visible(eligible []*peer) []cluster.Incarnation {
 	all := []cluster.Incarnation{f.cfg.Self.Incarnation}
 	for _, p := range eligible {
@@ -51,8 +51,8 @@ func (f *Formation) visible(eligible []*peer) []cluster.Incarnation {
 	return slices.Compact(all)
 }
 
-// visibleChanged reports whether the result of visible has changed since the
-// last call. It returns false unless the mode is Dynamic.
+// visibleChanged reports whether the set of possible founders (see [Formation.visible]) has
+// changed since the last call. It returns false unless the mode is Dynamic.
 func (f *Formation) visibleChanged() bool {
 	if f.cfg.Mode != Dynamic {
 		return false

@@ -51,9 +51,8 @@ func (f *Formation) reasons() []event.Reason {
 	return f.explainNotFounded()
 }
 
-// reason builds a Reason from the message template that key names in package diagnose.
-// facts holds name-value pairs for the template. Pairs that describe this node, and p
-// if it is not nil, are added.
+// reason fills in a message template with [diagnose.Reason]. It adds placeholder values
+// that describe this node and, if p is not nil, the node at p's address.
 func (f *Formation) reason(key string, p *peer, facts ...any) event.Reason {
 	facts = append(facts, "seeds", f.cfg.Seeds, "expect", f.cfg.Expect, "cluster name", f.cfg.Cluster,
 		"pin", f.cfg.Pin, "pin file", cmp.Or(f.cfg.PinPath, "the pin"))
@@ -254,8 +253,8 @@ func (f *Formation) explainNotFounded() []event.Reason {
 	return append(reasons, founders[0].reason(key, "count", len(founders), "founders", names(identities(founders))))
 }
 
-// reason builds a Reason about founder x from the message template that key names.
-// facts holds name-value pairs for the template.
+// reason fills in a message template like [diagnose.Reason], and adds the name, ID and
+// address of founder x.
 func (x founder) reason(key string, facts ...any) event.Reason {
 	return diagnose.About(x.id.NodeID, x.addr, key, append(facts, "name", x.id.Name)...)
 }
@@ -324,9 +323,9 @@ func (f *Formation) isLive(i wire.Identity) bool {
 	return sameIncarnation(i, f.cfg.Self) || f.livePeer(i) != nil
 }
 
-// abandonFacts appends to facts the name-value pairs for a message that tells an
-// operator how to abandon a founding proposal. The first argument names the lost
-// founders.
+// abandonFacts returns the placeholder names and values for a message that tells an
+// operator how to abandon a founding proposal. The first argument names the lost founders.
+// Further arguments are name-value pairs to include in the result.
 func (f *Formation) abandonFacts(gone []string, facts ...any) []any {
 	accepted, command := f.acceptedNames(), diagnose.Part("abandon")
 	if len(accepted) > 1 {

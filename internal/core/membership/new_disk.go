@@ -42,8 +42,8 @@ func (v *view) replacementReady(m MemberState) bool {
 	return !m.Active && slices.ContainsFunc(v.substitutes(m), func(s MemberState) bool { return replaces(s, m) })
 }
 
-// replacementOf returns the member as which m's node rejoined after losing its disk.
-// It returns false if there is no such member, or if that member is not active.
+// replacementOf returns the new member that m's node became when it rejoined after losing
+// its disk. It returns false if there is no such member, or if that member is not active.
 func (v *view) replacementOf(m MemberState) (MemberState, bool) {
 	return first(v.Members, func(o MemberState) bool { return o.Active && replaces(o, m) })
 }

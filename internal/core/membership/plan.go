@@ -64,8 +64,8 @@ func (v *view) blocker() *event.Reason {
 	return nil
 }
 
-// blocked builds a Reason about the whole cluster from the message template that key
-// names.
+// blocked explains why the cluster's membership can't change now. The argument names the
+// message template; see [diagnose.Reason].
 func (v *view) blocked(key string) *event.Reason {
 	r := diagnose.Reason(key, v.facts()...)
 	return &r

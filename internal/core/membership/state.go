@@ -99,10 +99,10 @@ func (v *view) promotionBlocker(m MemberState) string {
 	return ""
 }
 
-// keepsQuorum reports whether a cluster of the kept voters plus newVoters promoted
-// learners would have a quorum even if all the promoted learners failed. There are two
-// exceptions. If one voter is kept, only one promoted learner is assumed to fail. If
-// no voter is kept, no failure is assumed.
+// keepsQuorum reports whether the given voters plus newVoters promoted learners would have
+// a quorum even if all the promoted learners failed. A single voter could never pass that
+// test, so with one voter only one promoted learner is assumed to fail. With no voter, no
+// failure is assumed.
 func keepsQuorum(kept []MemberState, newVoters int) bool {
 	have := countActive(kept)
 	switch {

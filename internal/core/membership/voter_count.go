@@ -15,8 +15,8 @@ func (v *view) promoteMissing() (Change, Why) {
 // of voters is odd afterwards.
 func (v *view) promotionStep() int { return 1 + len(v.voters)%2 }
 
-// demoteSurplus demotes all voters above the target in one change. A cluster with
-// two voters keeps both; see the package documentation.
+// demoteSurplus demotes all voters above the target in one change. A cluster with two
+// voters keeps both, because one voter alone would be no safer.
 func (v *view) demoteSurplus() (Change, Why) {
 	if len(v.voters) <= 2 {
 		return Change{}, nil

@@ -211,9 +211,8 @@ func (v *view) reason(m MemberState, code string) event.Reason {
 	return v.about(m, code, "other ID", other.Member.ID, "a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m))
 }
 
-// about builds a Reason about member m from the message template that key names in
-// package diagnose. facts holds name-value pairs for the template. Pairs that describe
-// m and the cluster are added.
+// about fills in a message template like [diagnose.Reason]. It adds placeholder values that
+// describe member m and the cluster.
 func (v *view) about(m MemberState, key string, facts ...any) event.Reason {
 	absent, again := diagnose.Part("absent:silent"), diagnose.Part("again:start")
 	if m.Stalled {
@@ -237,8 +236,9 @@ func (v *view) facts() []any {
 	}
 }
 
-// refuse returns an empty change and a Reason about member m. key names the message
-// template, and facts holds name-value pairs for it.
+// refuse returns an empty change and an explanation of why a request concerning m is
+// refused. The other arguments select and fill in a message template; see
+// [diagnose.Reason].
 func (v *view) refuse(m MemberState, key string, facts ...any) (Change, *event.Reason) {
 	r := v.about(m, key, facts...)
 	return Change{}, &r

@@ -28,10 +28,11 @@ type change struct {
 // maxChanges is the maximum number of waiting changes.
 const maxChanges = 4096
 
-// Change requests a membership change. The response comes in Effects.Replies with the
-// same token, after the change is applied. On a member that doesn't lead, the response
-// is ChangePending with the leader's ID. A request may be repeated with the same
-// request ID, and gets the same response.
+// Change requests a membership change. The response comes in Effects.Replies after the
+// change is applied. It carries token, a number that the caller chooses to match the
+// response to this call. On a member that doesn't lead, the response is ChangePending with
+// the leader's ID. A request may be repeated with the same request ID, and gets the same
+// response.
 func (r *Replica) Change(token uint64, c wire.Change) {
 	if o, ok := r.membership.Outcome(c.Request); ok {
 		r.reply(token, outcomeReply(o))

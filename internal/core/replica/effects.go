@@ -75,14 +75,16 @@ type Dropped struct {
 	Overloaded bool // the leader had too many commands waiting
 }
 
-// ReadDone says that the state machine has applied everything that was committed
-// when the read with this token began.
+// ReadDone reports that a linearizable read may proceed: the state machine has applied
+// everything that was committed when the read began. Token is the number that the caller
+// passed to [Replica.Read] to identify the read.
 type ReadDone struct {
 	Token uint64
 	Index uint64 // applied index
 }
 
-// Reply is the response to the membership change with this token.
+// Reply is the response to a request for a membership change. Token is the number that the
+// caller passed to [Replica.Change] to identify the request.
 type Reply struct {
 	Token  uint64
 	Change wire.ChangeReply

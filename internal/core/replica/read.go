@@ -20,13 +20,15 @@ type reads struct {
 	confirmed []confirmedReads
 }
 
-// confirmedReads is a batch that waits until index is applied.
+// confirmedReads is a batch of reads that has received its read index from the leader, and
+// waits until this member has applied that index.
 type confirmedReads struct {
 	index  uint64
 	tokens []uint64
 }
 
-// Read begins a linearizable read. The token comes back in Effects.Reads.
+// Read begins a linearizable read. The argument is a number that the caller chooses to
+// identify the read. It appears in Effects.Reads when the read may proceed.
 func (r *Replica) Read(token uint64) { r.reads.waiting = append(r.reads.waiting, token) }
 
 // CancelRead removes a read whose caller no longer waits.

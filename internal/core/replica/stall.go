@@ -56,7 +56,8 @@ const (
 	campaignDelayTimeouts = 4
 )
 
-// stallWatch measures the jobs of one worker, which does them in order.
+// stallWatch detects a stalled log writer or applier by timing its jobs, which run in
+// order.
 type stallWatch struct {
 	limit uint64 // ticks that a job may take
 
@@ -122,7 +123,7 @@ func (s *stallWatch) ticks(tick uint64) uint64 {
 	return tick - s.since
 }
 
-// workers measures the two workers of this member that write to its disk.
+// workers tracks whether this member's log writer and applier have stalled.
 type workers struct {
 	log      stallWatch // the log writer
 	apply    stallWatch // the applier
@@ -252,7 +253,7 @@ func (r *Replica) refusesLeadership(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgTimeoutNow && (r.workers.log.stalled || r.workers.apply.hangs(r.tick))
 }
 
-// stall holds for how many ticks the workers of a peer have been stalled.
+// stall holds for how many ticks a peer's log writer and applier have been stalled.
 type stall struct{ log, apply uint64 }
 
 // HandleStall handles a follower's report that its log writer or applier has stalled.

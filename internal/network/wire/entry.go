@@ -38,21 +38,23 @@ var ErrCorruptEntry = errors.New("corrupt entry")
 // alone in its group.
 const CommandOverhead = 16 + 2*binary.MaxVarintLen32
 
-// AppendGroupHead appends the head of a group of commands to data, which begins with
-// EntryCommands. The caller then appends count commands with [AppendCommand], at least one.
+// AppendGroupHead appends the header of a group: commands from one member with consecutive
+// request IDs. The data must begin with EntryCommands. The caller then calls
+// [AppendCommand] once per command; count must be at least 1.
 func AppendGroupHead(data []byte, first RequestID, count int) []byte {
 	data = binary.LittleEndian.AppendUint64(data, uint64(first.Origin))
 	data = binary.LittleEndian.AppendUint64(data, first.Seq)
 	return binary.AppendUvarint(data, uint64(count))
 }
 
-// AppendCommand appends a command to a group.
+// AppendCommand appends a command to the group that [AppendGroupHead] began.
 func AppendCommand(data, cmd []byte) []byte {
 	data = binary.AppendUvarint(data, uint64(len(cmd)))
 	return append(data, cmd...)
 }
 
-// AppendGroup appends a whole group.
+// AppendGroup appends commands with consecutive request IDs to the data of a Raft entry. It
+// combines [AppendGroupHead] and [AppendCommand].
 func AppendGroup(data []byte, first RequestID, cmds [][]byte) []byte {
 	data = AppendGroupHead(data, first, len(cmds))
 	for _, c := range cmds {

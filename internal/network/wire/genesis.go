@@ -68,7 +68,7 @@ func (g Genesis) Membership(id cluster.ClusterID) cluster.Membership {
 	return m
 }
 
-// Has reports whether the incarnation is one of the founders.
+// Has reports whether the node with the given data directory ID is one of the founders.
 func (g Genesis) Has(inc cluster.Incarnation) bool {
 	return slices.ContainsFunc(g.Founders, func(f Identity) bool { return f.Incarnation == inc })
 }

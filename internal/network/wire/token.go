@@ -6,12 +6,13 @@ import (
 	"encoding/binary"
 )
 
-// Proof returns a proof that a node has the join token, without the token itself. It is an
-// HMAC-SHA256 of the cluster's name, the node's incarnation and the random value of this
-// boot, so another node can't use it.
+// Proof returns a proof that a node knows the join token, the cluster's shared secret,
+// without revealing it. The proof is an HMAC-SHA256 of the cluster's name, the ID of the
+// node's data directory and a random value drawn at process start, so another node can't
+// use it.
 //
-// Without TLS, an attacker who reads the traffic can test guessed tokens, so a token must be
-// long and random. One who can take over connections can pose as the node.
+// Without TLS, an attacker who reads the traffic can test guessed tokens, so a token must
+// be long and random. One who can take over connections can pose as the node.
 func (h *Hello) Proof(token []byte) []byte {
 	mac := hmac.New(sha256.New, token)
 	for _, part := range []string{"muster join token 1", h.Cluster, string(h.Self.Incarnation[:]), h.Run().Boot} {
@@ -21,8 +22,8 @@ func (h *Hello) Proof(token []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// Proven reports whether the sender has one of the tokens. Its duration does not depend on
-// the tokens.
+// Proven reports whether h proves that its sender knows one of the given shared secrets;
+// see [Hello.Proof]. The proofs are compared in constant time.
 func (h *Hello) Proven(tokens [][]byte) bool {
 	proven := false
 	for _, t := range tokens {

@@ -53,12 +53,12 @@ func (m *Member) Forecast(suppose string) (event.Forecast, error) {
 	return m.rep.Forecast(suppose)
 }
 
-// StandDown returns the steps that demote this leader and promote a learner in its
-// place; see [replica.Replica.StandDown]. The node must be InCluster.
+// StandDown returns the steps that demote this leader and promote a learner in its place;
+// see [replica.Replica.StandDown]. [Member.InCluster] must be true.
 func (m *Member) StandDown() []wire.Step { return m.rep.StandDown() }
 
-// TransferLeadership begins a transfer of leadership to the voter with the given ID
-// or, if the ID is 0, to the voter with the longest log. The node must be InCluster.
+// TransferLeadership begins a transfer of leadership to the voter with the given ID or, if
+// the ID is 0, to the voter with the longest log. [Member.InCluster] must be true.
 func (m *Member) TransferLeadership(to cluster.NodeID) wire.ChangeReply {
 	if why := m.rep.Transfer(to); why != nil {
 		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text}

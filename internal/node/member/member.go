@@ -186,8 +186,9 @@ func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
 func (m *Member) Membership() cluster.Membership   { return m.membership() }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
 
-// Read begins a linearizable read, and returns the token that [Watcher.ReadDone] gets.
-// The node must be InCluster.
+// Read begins a linearizable read and returns a number that identifies it.
+// [Watcher.ReadDone] receives that number when the read may proceed. [Member.InCluster]
+// must be true.
 func (m *Member) Read() (token uint64) {
 	m.token++
 	m.rep.Read(m.token)
