@@ -112,8 +112,8 @@ func (a *applier) checkAlarms(c *command) error {
 	return nil
 }
 
-// Estimated bytes that a lease, or a key and its value, need in addition to their
-// content. The values are etcd's.
+// These constants estimate the bytes that a lease, or a key and its value, need in
+// addition to their content. The values are etcd's.
 const (
 	leaseOverhead = 64
 	kvOverhead    = 256

@@ -205,8 +205,8 @@ func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	return a.disk.Get(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest})
 }
 
-// write adds a version of key to the current command. key and value must not be
-// modified until finish.
+// write records a new version of key as a change of the current command. key and value
+// must not be modified until the Apply call ends.
 func (a *applier) write(key, value []byte, m mvcc.Meta) error {
 	if int64(a.changeCount) >= math.MaxUint32 {
 		return fmt.Errorf("revision %d: the command makes more than %d changes", a.baseRevision+1, uint32(math.MaxUint32))
@@ -217,8 +217,8 @@ func (a *applier) write(key, value []byte, m mvcc.Meta) error {
 	return nil
 }
 
-// compact sets the revision below which history can't be read. The purger deletes
-// that history later.
+// compact sets the revision below which history can't be read. That history is deleted
+// later, in the background.
 func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	switch rev := r.GetRevision(); {
 	case rev <= a.compacted:

@@ -65,7 +65,8 @@ func (b *Backup) create(d *database) error {
 	return err
 }
 
-// snapshotState reads the state in a checkpoint without modifying the checkpoint.
+// snapshotState reads the applied index and the revisions from a Pebble checkpoint,
+// without modifying the checkpoint.
 func snapshotState(s *Store, db string) (*state, error) {
 	o := &pebble.Options{FS: s.opt.FS, Comparer: mvcc.NewComparer(), ReadOnly: true, DisableWAL: true, Logger: engineLog{s}}
 	snapshot, err := pebble.Open(db, o)

@@ -90,8 +90,9 @@ func (a *applier) writePartialBatch() error {
 	return a.Close() // the open iterator does not see the new batch
 }
 
-// commit writes all pending changes and the state in one batch. Then it makes them
-// visible to readers, together with earlier partial batches.
+// commit ends an Apply call by writing its remaining changes and st to Pebble in one
+// batch. Then it makes all changes of the call visible to readers, including those
+// written in earlier batches.
 func (a *applier) commit(st *state) error {
 	if _, err := a.writeBatch(st); err != nil {
 		return fmt.Errorf("write revisions up to %d: %w", st.current, err)

@@ -46,8 +46,8 @@ func (s *Store) openDatabase(name string) (*database, error) {
 	return d, nil
 }
 
-// readState reads the state from a database, or from the part of it that opt selects. If
-// no state is stored, it returns the state of an empty store.
+// readState reads the applied index and the revisions from a database, or from the part
+// of it that opt selects. If none are stored, it returns those of an empty store.
 func readState(db pebble.Reader, opt *pebble.IterOptions) (st *state, err error) {
 	it, err := db.NewIter(opt)
 	if err != nil {
@@ -93,8 +93,9 @@ func (s *Store) acquire() (dbHandle, error) {
 	return dbHandle{s.live, s.live.epoch}, nil
 }
 
-// doneOpening reports that the reader has opened all iterators that it needs, so
-// that purges need not wait for it. Slow readers must call it early.
+// doneOpening declares that the reader will open no more iterators, so that compacted
+// history can be deleted without waiting for this reader. Slow readers must call it
+// early.
 func (h *dbHandle) doneOpening() {
 	if h.epoch != nil {
 		h.epoch.Done()

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/watch"
 )
 
-// Errors of requests. They are etcd's own gRPC errors, so that a server can return
-// them unchanged. Compare with [errors.Is].
+// These errors reject a request. They are etcd's own gRPC errors, so that a server can
+// return them unchanged. Compare with [errors.Is].
 var (
 	ErrEmptyKey          = rpctypes.ErrGRPCEmptyKey          // the request has no key
 	ErrKeyNotFound       = rpctypes.ErrGRPCKeyNotFound       // ignore_value or ignore_lease for a key that does not exist; an empty operation in a transaction
@@ -30,8 +30,8 @@ var (
 	ErrCorrupt           = rpctypes.ErrGRPCCorrupt           // the alarm CORRUPT is raised
 )
 
-// Errors of authentication and of requests that change users and roles. They are
-// etcd's own, too.
+// These errors are returned by authentication and by requests that change users and
+// roles. They are etcd's own gRPC errors.
 var (
 	ErrUserEmpty            = rpctypes.ErrGRPCUserEmpty            // the caller is anonymous; a user has no name
 	ErrPermissionDenied     = rpctypes.ErrGRPCPermissionDenied     // the caller lacks the permission
@@ -56,8 +56,8 @@ var (
 	ErrNoPasswordUser = auth.ErrNoPasswordUser
 )
 
-// Errors of replies that would exceed the size of a gRPC message. etcd has no such
-// errors: it executes the request, and then fails to send the response.
+// These errors mean that a response would exceed the size of a gRPC message. etcd has no
+// such errors: it executes the request, and then fails to send the response.
 var (
 	ErrPreviousTooLarge = status.Error(codes.ResourceExhausted, "muster: the previous values requested with prev_kv exceed 1 GiB, "+
 		"which is too much for one response: leave out prev_kv or split the request; nothing was changed")
@@ -65,7 +65,8 @@ var (
 		"which is too much for one response: set a limit, split the range, or use RangeStream")
 )
 
-// Errors of requests during a migration from etcd. The request changed nothing.
+// These errors reject a request during a migration from etcd. The request changed
+// nothing.
 var (
 	ErrMigrating = status.Error(codes.FailedPrecondition, "muster: this cluster is read-only while it follows etcd in a migration: "+
 		"write to etcd, or run `muster migrate finish`")

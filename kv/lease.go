@@ -36,7 +36,7 @@ type LeaseFollower interface {
 	LeasesReplaced([]Lease) // a snapshot was restored
 }
 
-// leases holds the leases as of the last commit.
+// leases holds the leases in memory, as of the last completed Apply call.
 type leases struct {
 	mu       sync.RWMutex
 	byID     map[int64]Lease
@@ -81,7 +81,7 @@ func (l *leases) list() []Lease {
 }
 
 // FollowLeases calls f.LeasesReplaced with all leases, and then notifies f of every
-// change. It replaces the previous follower; nil removes it.
+// change. f replaces the previously registered [LeaseFollower]; nil unregisters it.
 func (s *Store) FollowLeases(f LeaseFollower) {
 	l := &s.cached.leases
 	l.mu.Lock()
@@ -170,8 +170,8 @@ func (l *leases) replace(byID map[int64]Lease) {
 	}
 }
 
-// publish makes the changes of the current Apply call visible, and notifies the
-// follower.
+// publish makes the lease changes of the current Apply call visible to readers, and
+// reports them to the registered [LeaseFollower], if any.
 func (l *leases) publish() {
 	if len(l.changes) == 0 {
 		return

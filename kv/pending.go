@@ -117,10 +117,12 @@ func (p *pending) keysIn(s mvcc.Span) []int32 {
 	return keys[:to]
 }
 
-// arena allocates byte slices in larger blocks. They are valid until reset.
+// arena allocates small byte slices from larger blocks. The slices are valid until
+// arena.reset is called.
 type arena struct{ block []byte }
 
-// Blocks double in size from the minimum to the maximum, in bytes.
+// These are the size limits, in bytes, of the blocks that an arena allocates. Each new
+// block is twice as large as the previous one, up to the maximum.
 const (
 	minArenaBlock = 1 << 10
 	maxArenaBlock = 64 << 10

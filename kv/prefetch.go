@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// prefetched holds the metadata on disk of the keys that the current Apply call puts. Their
-// bytes alias the commands.
+// prefetched holds metadata, read from disk in advance, of the keys that the current
+// Apply call puts. The keys share memory with the commands.
 type prefetched struct {
 	keys  [][]byte // sorted
 	metas []mvcc.Meta

@@ -36,7 +36,7 @@ type purger struct {
 	progressed chan struct{} // closed and replaced when purgedTo increases
 }
 
-// purgeLimits bound the work that the purger does at once. Tests lower them.
+// purgeLimits bound how much compacted history is deleted at once. Tests lower them.
 type purgeLimits struct {
 	window   int           // approximate memory use of one purgeWindow, in bytes
 	batch    int           // size of one batch of deletes, in bytes
@@ -49,7 +49,8 @@ func defaultPurgeLimits() purgeLimits {
 	return purgeLimits{window: 16 << 20, batch: 64 << 10, minPause: time.Millisecond}
 }
 
-// startPurge starts the purger of a database that is about to be used.
+// startPurge starts the goroutine that deletes compacted history from d, which is about
+// to be used.
 func (s *Store) startPurge(d *database) {
 	d.purger = &purger{
 		s: s, database: d, purgedTo: -1,
@@ -202,8 +203,9 @@ type epoch struct {
 	of *database
 }
 
-// nextEpoch starts a new epoch and returns the previous one, for the purger to wait
-// for. Readers of the new epoch see the state that is published now, or a later one.
+// nextEpoch returns the wait group of the readers that acquired d since the previous
+// call, and starts a new group for later readers. The caller waits for the returned group
+// before it deletes compacted history. Later readers already see the compaction.
 func (s *Store) nextEpoch(d *database) *epoch {
 	s.mu.Lock()
 	defer s.mu.Unlock()

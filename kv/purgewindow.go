@@ -35,7 +35,8 @@ func (p *purger) purge(compacted int64) error {
 	return nil
 }
 
-// purgeWindow is a part of the event log that is processed at once.
+// purgeWindow is a run of consecutive event log records whose compacted key versions are
+// deleted together. Processing the log in such parts bounds memory use.
 type purgeWindow struct {
 	p         *purger
 	compacted int64
@@ -49,8 +50,9 @@ type purgeWindow struct {
 	key       []byte // reused buffer
 }
 
-// purgeKey summarizes the changes of one key in the window, up to the compacted
-// revision.
+// purgeKey summarizes the changes of one key in a part of the event log, to decide which
+// of its versions a compaction deletes. Changes after the compacted revision are left
+// out.
 type purgeKey struct {
 	first    mvcc.Revision   // first change in the window
 	newest   mvcc.Revision   // last change in the window
@@ -59,8 +61,8 @@ type purgeKey struct {
 	obsolete []mvcc.Revision // versions to delete, oldest first
 }
 
-// read adds event log records to the window, starting at the given Pebble key, until the
-// window is full.
+// read loads event log records into w, starting at the given Pebble key, until w reaches
+// its memory limit or the records pass the compacted revision.
 func (w *purgeWindow) read(from []byte) error {
 	var events []mvcc.Event
 	end := mvcc.AppendEventKey(nil, mvcc.Revision{Main: w.compacted + 1})
@@ -118,7 +120,8 @@ func (w *purgeWindow) addEvent(e mvcc.Event) {
 	k.newest, k.deleted = e.Revision, e.Deleted
 }
 
-// delete deletes the obsolete versions and log records of the window.
+// delete deletes the compacted versions of the keys in w.keys, and then the event log
+// records of w that are no longer needed.
 func (w *purgeWindow) delete() (err error) {
 	// Visit the keys in the order of the database, so that each search starts near
 	// the previous one.
@@ -146,8 +149,8 @@ func (w *purgeWindow) delete() (err error) {
 	return w.flush()
 }
 
-// removeRecords deletes the log records that neither a later purge nor a watch
-// needs.
+// removeRecords deletes the event log records that w has read, except those that a later
+// compaction or a watch still needs.
 func (w *purgeWindow) removeRecords() error {
 	end := w.keepFrom
 	if end == nil {
@@ -160,8 +163,8 @@ func (w *purgeWindow) removeRecords() error {
 }
 
 // removeVersions deletes the versions of one key that can't be read any more, oldest
-// first. These are versions listed in the window, and at most one earlier version, which
-// the previous compaction kept.
+// first. These are versions listed in k, and at most one earlier version, which the
+// previous compaction kept.
 func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeKey) error {
 	prefix := mvcc.AppendPrefix(w.key[:0], user)
 	w.key = prefix
@@ -222,7 +225,7 @@ func (w *purgeWindow) remove(version []byte) error {
 	return w.flush()
 }
 
-// flush writes the batch, then pauses.
+// flush writes the collected deletes to Pebble, then pauses to leave room for other work.
 func (w *purgeWindow) flush() error {
 	if w.batch == nil {
 		return nil

@@ -32,11 +32,12 @@ func newRecent(applied uint64) recent {
 	return recent{young: newRecentTable(applied), old: newRecentTable(applied), limit: maxRecentChanges}
 }
 
-// maxRecentChanges is the number of changes of one Apply call that are cached. They
-// take about 40 MiB.
+// maxRecentChanges is the maximum number of changes per Apply call whose key metadata is
+// cached in memory. That many take about 40 MiB.
 const maxRecentChanges = 1 << 18
 
-// add caches the changes of an Apply call or of a partial batch.
+// add caches the key metadata of changes that were just written to Pebble. If there are
+// too many, it sets r.overflowed instead.
 func (r *recent) add(changes []mvcc.Change) {
 	if r.added += len(changes); r.added > r.limit {
 		r.overflowed = true
@@ -47,8 +48,8 @@ func (r *recent) add(changes []mvcc.Change) {
 	}
 }
 
-// resetRecent flushes the database and starts a new cache, if the last Apply call
-// had too many changes to be cached.
+// resetRecent flushes the database and empties the cache of recently written keys, if the
+// last Apply call had too many changes for that cache.
 func (s *Store) resetRecent() error {
 	a := &s.applier
 	if !a.recent.overflowed {
@@ -63,8 +64,8 @@ func (s *Store) resetRecent() error {
 	return nil
 }
 
-// flushed removes keys that are on disk. durable is the index up to which
-// everything is durable, applied the index that the store has applied.
+// flushed evicts the older of the cache's two tables once all its keys are on disk. The
+// arguments are the store's highest durable Raft index and its applied index.
 func (r *recent) flushed(durable, applied uint64) {
 	if durable < r.young.from {
 		return

@@ -194,7 +194,7 @@ func (st *stream) run() error {
 // Key and Value.
 const keyOverhead = 32
 
-// newPart returns a collector for the next part.
+// newPart returns a collector for the keys of the stream's next response.
 func (st *stream) newPart() *collector { return &collector{req: st.req} }
 
 func (st *stream) sendPart(p *pb.RangeResponse) error {

@@ -164,8 +164,9 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return resp, nil
 }
 
-// checkOperations validates the operations before any of them is executed: first each
-// by itself, then all together.
+// checkOperations returns an error if an operation of a transaction would fail: because
+// of an unreadable revision, a missing lease or key, or too large a response. It runs
+// before any operation is executed.
 func (a *applier) checkOperations(ops []*pb.RequestOp) error {
 	for _, op := range ops {
 		if r := op.GetRequestRange(); r != nil {

@@ -26,8 +26,9 @@ type unversioned struct {
 	undo          []func()          // undo functions of the current command, oldest first
 }
 
-// cachedState holds the unversioned records that are kept in memory. Only the applier
-// modifies them. Other goroutines may read the fields alarms, leases and written.
+// cachedState holds the store's in-memory state besides the keys, such as alarms, leases,
+// users and roles. Only the goroutine that calls Apply modifies it. Other goroutines may
+// read cachedState.alarms, cachedState.leases and cachedState.written.
 type cachedState struct {
 	alarms    atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
 	leases    leases
@@ -37,8 +38,8 @@ type cachedState struct {
 	tokens    Tokens
 }
 
-// setUnversioned writes a record, visible to the commands that follow. value must
-// not be modified afterwards.
+// setUnversioned writes a record that has no revisions, such as a lease or an alarm.
+// Later commands see the write. value must not be modified afterwards.
 func (a *applier) setUnversioned(key, value []byte) {
 	if value == nil {
 		value = []byte{}
@@ -46,7 +47,8 @@ func (a *applier) setUnversioned(key, value []byte) {
 	a.unversioned.set(string(key), value)
 }
 
-// deleteUnversioned deletes a record, which need not exist.
+// deleteUnversioned deletes a record that has no revisions, such as a lease. The record
+// need not exist.
 func (a *applier) deleteUnversioned(key []byte) { a.unversioned.set(string(key), nil) }
 
 func (u *unversioned) set(key string, value []byte) {
@@ -93,7 +95,8 @@ func (u *unversioned) reset() {
 	u.accept()
 }
 
-// readUnversioned returns a record as of the last commit.
+// readUnversioned returns a copy of the value stored in db under a Pebble key. It does
+// not see changes of an Apply call in progress.
 func readUnversioned(db pebble.Reader, key []byte) (value []byte, ok bool, err error) {
 	v, closer, err := db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -143,8 +146,8 @@ func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit f
 	return err
 }
 
-// scanUnversioned visits the records of [lower, upper) as of the last commit, in
-// order, until visit fails.
+// scanUnversioned visits the records stored in db with keys in [lower, upper), in order,
+// until visit fails. It does not see changes of an Apply call in progress.
 func scanUnversioned(db pebble.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
 	return mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		v, err := it.ValueAndErr()

@@ -19,7 +19,7 @@ type view struct {
 	replyBytesLeft int64    // bytes of keys and values that still fit into the reply
 }
 
-// views recycles the buffers of readers.
+// views is a pool of view objects, which lets reads reuse their buffers.
 var views = sync.Pool{New: func() any { return &view{} }}
 
 // readView returns a view of the current revision for a reader, who must return it
@@ -77,8 +77,8 @@ func (v *view) scan(s mvcc.Span, rev int64, visit func(mvcc.Change) (more bool, 
 	return err
 }
 
-// merge visits the keys of the cursor together with the uncommitted ones, which
-// take precedence.
+// merge visits, in order, the keys that c reads from the database and the keys in s that
+// the current Apply call has changed in memory. The changes in memory take precedence.
 func (v *view) merge(c *mvcc.Cursor, s mvcc.Span, rev int64, visit func(mvcc.Change) (bool, error)) error {
 	var keys []int32
 	if v.uncommitted != nil {

@@ -71,7 +71,7 @@ func resume(ctx context.Context, c record.Cluster) error {
 	return r.setAlarm(ctx, pb.AlarmRequest_DEACTIVATE)
 }
 
-// back is the state of a call of Back.
+// back holds the state of one call of [Back], which copies muster's writes to etcd.
 type back struct {
 	options       record.Switch
 	report        func(activity string)

@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/migration/record"
 )
 
-// Defaults for record.Switch.
+// These are the defaults of the options for finishing a migration; see [record.Switch].
 const (
 	DefaultQuiet      = 3 * time.Second
 	DefaultLeaseGrace = 30 * time.Second

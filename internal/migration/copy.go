@@ -65,8 +65,8 @@ func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	return s.apply(ctx, record.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)})
 }
 
-// copyThrough copies the changes that follow w.last from the snapshot f to the local
-// store, up to and including the given revision.
+// copyThrough copies puts and deletes from the snapshot f to the local store. It starts
+// after the last change already copied, and stops after the given revision.
 func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int64) error {
 	for {
 		changes, err := f.Changes(w.last, 8*stepBytes)

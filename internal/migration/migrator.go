@@ -52,8 +52,8 @@ func (m *Migrator) Run(ctx context.Context) {
 	}
 }
 
-// needsSource reports whether the leader needs a connection to etcd in the state c: to
-// copy data, or to resume etcd's writes after an abort.
+// needsSource reports whether c.Phase requires the leader to connect to etcd: to copy
+// data, or to resume etcd's writes after an abort.
 func needsSource(c record.Control) bool {
 	return c.Phase == record.Following || c.Phase == record.Finishing || c.Phase == record.Aborted && c.Stopped
 }
@@ -63,8 +63,8 @@ func (m *Migrator) leads() bool {
 	return st.Leader != 0 && st.Leader == st.Self.ID
 }
 
-// lead runs the phase of the migration that r describes. It returns when the replicated
-// Control changes, this member loses leadership, or ctx ends.
+// lead runs the phase of the migration that r describes. It returns when the migration's
+// phase or settings ([record.Control]) change, this member loses leadership, or ctx ends.
 func (m *Migrator) lead(ctx context.Context, r *record.Record) {
 	defer m.update(func(p *Progress) { *p = Progress{} })
 	var worker sync.WaitGroup
@@ -80,8 +80,9 @@ func (m *Migrator) lead(ctx context.Context, r *record.Record) {
 	}
 }
 
-// retry calls runSession repeatedly, with backoff, until the replicated Control has
-// changed from r.Control or ctx ends.
+// retry connects to etcd and runs the migration, and starts again with backoff after each
+// error. It returns once the migration's phase or settings have changed since r was read,
+// or ctx ends.
 func (m *Migrator) retry(ctx context.Context, r *record.Record) {
 	delay, logged := checkInterval, ""
 	for attempt := 0; ; attempt++ {
@@ -149,8 +150,8 @@ func (m *Migrator) revision() int64 {
 	return current
 }
 
-// propose proposes step through Raft and waits until it is applied. The step is refused
-// if the migration's Control has changed since r was read.
+// propose proposes a migration command through Raft and waits until it is applied. The
+// command is refused if the migration's phase or settings have changed since r was read.
 func (m *Migrator) propose(ctx context.Context, r *record.Record, step record.Step) error {
 	step.Seq = r.Seq
 	if step.Control != nil && !needsSource(*step.Control) {

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/migration/record"
 )
 
-// Phases of a Status, besides those of package record.
+// A [Status] may report these phases in addition to the stored phases of package record.
 const (
 	None    record.Phase = "none"
 	Copying record.Phase = "copying" // Following, before the first snapshot is complete

@@ -21,9 +21,9 @@ import (
 // Phase is the phase of a migration. It is empty if no migration was ever started.
 type Phase string
 
-// The phases of a migration. In the phase Following, muster continuously copies etcd's
-// writes. A migration re-enters that phase if finishing fails, or if it is restarted
-// after an abort.
+// These are the phases of a migration. In the phase Following, muster continuously copies
+// etcd's writes. A migration re-enters that phase if finishing fails, or if it is
+// restarted after an abort.
 const (
 	Following Phase = "following"
 	Finishing Phase = "finishing"
@@ -48,7 +48,8 @@ func (r *Record) ReadOnly() bool { return r.Phase != "" && r.Phase != Finished }
 // Until then, the cluster refuses reads as well as writes.
 func (r *Record) Incomplete() bool { return r.ReadOnly() && !r.Copied }
 
-// Control is the part of a Record that says what the leader has to do.
+// Control holds the phase and the settings of a migration, which tell the leader what to
+// do. The rest of a [Record] tracks progress.
 type Control struct {
 	Phase   Phase   `json:"phase"`
 	Source  Cluster `json:"source"`

@@ -18,8 +18,8 @@ func Verify(r io.Reader) (Header, error) {
 	return read(r, func(File) (io.WriteCloser, error) { return nopCloser{io.Discard}, nil })
 }
 
-// Extract writes the files of a backup into dir, which must be empty, and checks
-// them. On return the files are synced, but dir itself is not. After an error, dir
+// Extract writes the files of a backup into dir, which must be empty, and verifies their
+// checksums. On return the files are synced, but dir itself is not. After an error, dir
 // may hold some of the files. The errors are [ErrDamaged], and those of r and fs.
 func Extract(r io.Reader, fs vfs.FS, dir string) (Header, error) {
 	return read(r, func(f File) (io.WriteCloser, error) {
@@ -35,7 +35,7 @@ func Extract(r io.Reader, fs vfs.FS, dir string) (Header, error) {
 	})
 }
 
-// syncing makes a file durable when it is closed.
+// syncing is a file whose Close method syncs it first.
 type syncing struct{ vfs.File }
 
 func (s syncing) Close() error { return errors.Join(s.Sync(), s.File.Close()) }

@@ -95,8 +95,8 @@ func moveUp(fs fsys.FS, path string) error {
 	return fs.RemoveAll(within)
 }
 
-// assembled are the files and directories that Assemble may create in addition to the
-// identity and the lock.
+// assembled lists the files and directories that [Assemble] may create in addition to the
+// identity file and the lock file.
 var assembled = []string{stateFile, peersFile, logDir, snapshotDir, machineDir}
 
 // checkVacant returns ErrOccupied unless a directory counts as empty, or was left by an

@@ -24,8 +24,8 @@ type document struct {
 	Body   json.RawMessage `json:"body"`
 }
 
-// sum returns the checksum of a document. The checksum covers the format version, so that
-// a damaged version number is not mistaken for a newer format.
+// sum returns the checksum of a metadata file. The checksum covers the format version, so
+// that a damaged version number is not mistaken for a newer format.
 func sum(format int, body []byte) string {
 	covered := append(fmt.Appendf(nil, "%d ", format), body...)
 	return fmt.Sprintf("%08x", crc32.Checksum(covered, crc32.MakeTable(crc32.Castagnoli)))

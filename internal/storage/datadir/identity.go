@@ -18,8 +18,8 @@ type Identity struct {
 	Name        string // of the member; "" until Open is called with a name
 	Epoch       uint64 // number of times that the directory was opened
 
-	// Boots has a random value for each of the last Opens, newest first. If a disk is
-	// copied, the copy and the original have different values from then on.
+	// Boots holds a random ID for each of the node's most recent starts, newest first. If a
+	// disk is copied, the copy and the original get different IDs from then on.
 	Boots []string
 }
 
@@ -46,7 +46,8 @@ func newRecord(random io.Reader, name string) (record, error) {
 	return r, nil
 }
 
-// addBoot increments the epoch and records a new random ID for this start.
+// addBoot records a start of the node: it increments the start counter r.Epoch, and adds
+// a new random ID to r.Boots.
 func (r *record) addBoot(random io.Reader) error {
 	var boot [8]byte
 	if _, err := io.ReadFull(random, boot[:]); err != nil {

@@ -13,8 +13,8 @@ import (
 // ErrPinPlace is returned if a [PinFile] can't be written at the given path.
 var ErrPinPlace = errors.New("can't write the pin file")
 
-// PinFile is a document outside of the data directory, usually on another disk. It
-// shows which cluster a node belonged to if its data directory is lost.
+// PinFile is a file outside of the data directory, usually on another disk. It shows
+// which cluster a node belonged to if its data directory is lost.
 type PinFile struct {
 	fs   fsys.FS
 	path string

@@ -105,7 +105,7 @@ func (p Position) Next(revision int64) Position {
 	return Position{Revision: revision}
 }
 
-// The names of buckets, and of keys in them.
+// These are the names of etcd's bbolt buckets, and of keys in them.
 const (
 	keyBucket   = "key"
 	metaBucket  = "meta"

@@ -84,7 +84,8 @@ func (r *run) peek() (err error) {
 	return err
 }
 
-// merger is a heap of the runs that have records left.
+// merger merges sorted sequences of records. It is a heap of the sequences that have
+// records left.
 type merger []*run
 
 // next returns the next record. The merger must not be empty.

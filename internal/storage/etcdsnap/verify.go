@@ -12,7 +12,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Errors about the content of a file.
+// These errors mean that a file is not a valid snapshot.
 var (
 	ErrForeign    = errors.New("the file is not a snapshot of etcd or muster")
 	ErrDamaged    = errors.New("damaged backup")
@@ -24,7 +24,7 @@ func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-// The layout of bbolt's pages; see internal/common/page.go in bbolt.
+// These constants describe bbolt's page layout; see internal/common/page.go in bbolt.
 const (
 	pageHeaderLen = 16 // ID (8), flags (2), number of elements (2), overflow (4)
 	elementLen    = 16 // in a branch page: offset of the key (4), its length (4), ID of the child (8)
@@ -55,7 +55,7 @@ func openFile(path string) (f *os.File, size int64, err error) {
 	return f, info.Size(), nil
 }
 
-// Verify checks the SHA-256 at the end of a file.
+// Verify returns an error unless the file ends with the SHA-256 of the preceding bytes.
 func Verify(path string) error {
 	f, size, err := openFile(path)
 	if err != nil {

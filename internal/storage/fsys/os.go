@@ -54,9 +54,9 @@ func open(name string, flag int) (File, error) {
 // osFile adds the method SyncData to an os.File, to implement [File].
 type osFile struct{ *os.File }
 
-// held has the absolute paths of the files that this process has locked. The lock of the
-// operating system doesn't protect against the same process, and ends when any descriptor
-// of the file is closed.
+// held is the set of files that this process has locked, by absolute path. It is needed
+// because the operating system lets a process lock a file twice, and releases the lock
+// when any descriptor of the file is closed.
 var held struct {
 	sync.Mutex
 	paths map[string]bool

@@ -11,7 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The package documentation describes the format.
+// These constants define the headers of segment files and of their records. The package
+// documentation describes the format.
 const (
 	magic      = "muster.log\r\n"
 	version    = 1
@@ -22,7 +23,8 @@ const (
 // MaxAppendBytes is the size limit of one Append, including headers.
 const MaxAppendBytes = 1 << 30
 
-// Kinds of items in the payload of a record. 0 is padding.
+// The payload of a log record is a sequence of items. The first byte of each item is one
+// of these type codes, or 0 for padding.
 const (
 	itemEntry   = 1
 	itemHard    = 2
@@ -31,7 +33,7 @@ const (
 	itemBegin   = 5
 )
 
-// Sizes of items in bytes.
+// These are the encoded sizes, in bytes, of the items in a log record's payload.
 const (
 	entryHead = 28 // the data of the entry follows
 	hardSize  = 32
@@ -82,7 +84,7 @@ func parseHeader(b []byte, segment uint32, offset int64) (header, bool) {
 
 func appendFileHeader(buf []byte) []byte { return le.AppendUint32(append(buf, magic...), version) }
 
-// beginRecord appends space for the header of a record. The items follow.
+// beginRecord appends space for the header of a record. The caller appends the payload.
 func beginRecord(buf []byte) []byte { return append(buf, make([]byte, recordHead)...) }
 
 // sealRecord adds the padding to the record that starts at buf[at:], and writes
@@ -97,7 +99,8 @@ func sealRecord(buf []byte, at int, h header) []byte {
 	return buf
 }
 
-// begin is the first item of a segment.
+// begin is the metadata at the start of a segment file. It names the previous segment,
+// and the range of entries that the log held at that point.
 type begin struct {
 	prev    uint32 // number of the previous segment; 0: none
 	prevLen int64  // number of bytes in it that belong to the log
@@ -105,14 +108,15 @@ type begin struct {
 	last    uint64 // last index of the log before the items that follow
 }
 
-// entry is a decoded entry item.
+// entry is a Raft entry decoded from a log record.
 type entry struct {
 	term, index uint64
 	typ         byte
 	data        []byte // part of the payload
 }
 
-// item is one decoded item.
+// item is one decoded element of a log record's payload, such as a Raft entry or a hard
+// state.
 type item struct {
 	kind  byte
 	at    int   // offset in the payload
@@ -206,7 +210,7 @@ func eachItem(payload []byte, f func(item) error) error {
 	return nil
 }
 
-// parseEntry reads an entry item, which must fill b, and verifies its checksum.
+// parseEntry decodes a Raft entry, which must fill b, and verifies its checksum.
 func parseEntry(b []byte) (entry, error) {
 	if len(b) < entryHead || b[0] != itemEntry {
 		return entry{}, errors.New("there is no entry")

@@ -36,10 +36,11 @@ type index struct {
 
 func (x *index) last() uint64 { return x.mark.Index + uint64(len(x.locs)) }
 
-// at returns the location of entry i, mark.Index < i <= last.
+// at returns where entry i is on disk. The entry must be in the log.
 func (x *index) at(i uint64) *location { return &x.locs[i-x.mark.Index-1] }
 
-// term returns the term of entry i, mark.Index <= i <= last.
+// term returns the term of entry i, which must be in the log or directly precede its
+// first entry.
 func (x *index) term(i uint64) uint64 {
 	if i == x.mark.Index {
 		return x.mark.Term
@@ -82,7 +83,7 @@ func (x *index) truncate(last uint64) {
 // reset empties the log, which then begins after m.
 func (x *index) reset(m Mark) { x.mark, x.locs, x.missing = m, x.locs[:0], nil }
 
-// compact removes the entries up to m.
+// compact removes the entries with index <= m.Index.
 func (x *index) compact(m Mark) error {
 	if m.Index < x.start() || m.Index > x.last() {
 		return fmt.Errorf("a compaction to index %d is out of range for a log with the indexes (%d, %d]", m.Index, x.start(), x.last())

@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// link is one segment of the chain that forms the log.
+// link describes one segment file during recovery. Each segment names its predecessor, so
+// the segments form a chain.
 type link struct {
 	seg   *segment
 	begin begin
@@ -123,9 +124,9 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 	return newSegment(number, path, f, info.Size()), nil
 }
 
-// readFirstRecord reads and checks the first record of a segment. That record is synced
-// before the file is renamed into place, so an incomplete record means corruption and not
-// a torn write.
+// readFirstRecord validates a segment's file header and decodes its first record. That
+// record is synced before the file is renamed into place, so an incomplete record means
+// corruption and not a torn write.
 func readFirstRecord(seg *segment) (link, error) {
 	s := scanner{seg: seg, limit: seg.size.Load(), off: fileHeader}
 	if s.limit < fileHeader {

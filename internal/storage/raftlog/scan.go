@@ -16,8 +16,8 @@ type scanner struct {
 	windowOffset int64
 }
 
-// bytes returns n bytes at off, which must end before the limit. They are valid
-// until the next call.
+// bytes returns n bytes of the segment, starting at the given offset. It requires off+n
+// <= s.limit. The bytes are valid until the next call.
 func (s *scanner) bytes(off int64, n int) ([]byte, error) {
 	if off < s.windowOffset || off+int64(n) > s.windowOffset+int64(len(s.window)) {
 		size := int(min(max(int64(n), scanWindow), s.limit-off))

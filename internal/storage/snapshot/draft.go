@@ -33,7 +33,7 @@ func (s *Store) Draft() (*Draft, error) {
 // Dir returns the directory for the files of the state machine. It is empty at first.
 func (d *Draft) Dir() string { return filepath.Join(d.dir, dataDir) }
 
-// Abort removes the draft. After Commit it does nothing.
+// Abort deletes the unfinished snapshot. After Commit it does nothing.
 func (d *Draft) Abort() {
 	if !d.ended {
 		d.ended = true

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Limits for manifests.
+// A snapshot's manifest is invalid if it exceeds one of these limits.
 const (
 	maxFiles    = 1 << 16
 	maxPath     = 512     // bytes
@@ -100,7 +100,8 @@ func convert[To, From ~uint64](in []From) (out []To) {
 	return out
 }
 
-// manifest is the content of the files MANIFEST and OFFER.
+// manifest describes a snapshot and lists its files. It is stored in the file MANIFEST,
+// or in the file OFFER while the snapshot is being received.
 type manifest struct {
 	Version int    `json:"version"`
 	Meta    Meta   `json:"meta"`

@@ -31,7 +31,7 @@ type partial struct {
 	saved  int64       // value of have when the progress was saved
 }
 
-// Names in the directory of a partly received snapshot.
+// These are the file names in the directory of a partly received snapshot.
 const (
 	offerName    = "OFFER"
 	progressName = "PROGRESS"

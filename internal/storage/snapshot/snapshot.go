@@ -20,7 +20,7 @@ type Snapshot struct {
 	refs int // users; guarded by the lock of the store
 }
 
-// Names in the directory of a snapshot.
+// These are the names of the entries in a snapshot's directory.
 const (
 	manifestName = "MANIFEST"
 	dataDir      = "data"
@@ -75,7 +75,8 @@ func (s *Snapshot) manifest() manifest {
 	return manifest{Version: manifestVersion, Meta: s.Meta, Files: s.Files}
 }
 
-// openSnapshot reads the manifest of a snapshot and checks the size of each file.
+// openSnapshot reads the manifest of a snapshot. It returns ErrDamaged unless each file
+// has the size that the manifest states.
 func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
 	s := &Snapshot{disk: disk{fs}, dir: dir}
 	name := filepath.Join(dir, manifestName)

@@ -29,7 +29,7 @@ type Store struct {
 	partial *partial // the partly received snapshot, if this process has received some of it
 }
 
-// Names in the directory of the store.
+// These constants name the subdirectories of a [Store].
 const (
 	snapshotPrefix = "image-"
 	draftPrefix    = "draft-"

@@ -18,7 +18,8 @@ const idleTimeout = 30 * time.Second
 // maxMessage is the size limit of the Raft message that is sent with a snapshot.
 const maxMessage = 4 << 20
 
-// packet is the content of a KindSnapshot frame. Exactly one field is set.
+// packet is a control message of a snapshot transfer, sent in a wire.KindSnapshot frame.
+// Exactly one field is set.
 type packet struct {
 	Offer   *manifest `json:"offer,omitempty"`   // from the sender; a chunk with the Raft message follows
 	Have    *position `json:"have,omitempty"`    // from the receiver: continue here

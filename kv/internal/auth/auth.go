@@ -19,7 +19,8 @@ import (
 // rootName is the name of the user and of the role that have all permissions.
 const rootName = "root"
 
-// The kinds of records, in their keys and on disk.
+// The auth settings, each user and each role are stored as separate records. One of these
+// bytes in a record's Pebble key gives the record's type.
 const (
 	settingsKind = 's' // no name; an AuthStatusResponse with Enabled and AuthRevision
 	userKind     = 'u' // an authpb.User

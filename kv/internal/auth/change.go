@@ -22,7 +22,8 @@ import (
 // for this error.
 var ErrNoPasswordUser = status.Error(codes.Unknown, "auth: authentication failed, password was given for no password user")
 
-// Record is a stored record that a request has changed.
+// Record is a Pebble key and value that a request has changed. It stores a user, a role
+// or the auth settings.
 type Record struct{ Key, Value []byte } // Value is nil if the record was deleted
 
 // Apply executes a request that changes users or roles, enables or disables
@@ -86,7 +87,7 @@ func (s *State) authenticate(r *pb.InternalAuthenticateRequest, index uint64) (t
 	return fmt.Sprintf("%s.%d", r.GetSimpleToken(), index), nil
 }
 
-// edit is a copy of a state that one request modifies.
+// edit is a copy of the users and roles that one request modifies.
 type edit struct {
 	State
 	records []Record
@@ -123,7 +124,8 @@ func (e *edit) run(req proto.Message, h *pb.ResponseHeader) (resp proto.Message,
 	return nil, fmt.Errorf("%T does not change users or roles", req)
 }
 
-// set writes a record. m must not be modified afterwards.
+// set encodes m, which is a user, a role or the auth settings, and adds it to the records
+// to be stored. m must not be modified afterwards.
 func (e *edit) set(kind byte, name string, m proto.Message) {
 	value, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	if err != nil && e.err == nil {

@@ -72,19 +72,19 @@ type Check struct {
 	caller Caller
 	// attached visits the keys that are attached to a lease, until visit fails.
 	attached func(lease int64, visit func(key []byte) error) error
-	// allowedLeases are the leases that were checked successfully, so that many puts
-	// with the same lease check it once.
+	// allowedLeases caches the leases whose keys the caller may write, so that many puts with
+	// the same lease scan its keys only once.
 	allowedLeases map[int64]bool
 }
 
-// Check returns a Check for one command of the caller. attached must visit the keys that
-// are attached to a lease, until visit fails.
+// Check returns a permission checker for one command of the caller c. The callback must
+// call visit for each key that is attached to a lease, until visit fails.
 func (s *State) Check(c Caller, attached func(lease int64, visit func(key []byte) error) error) Check {
 	return Check{state: s, caller: c, attached: attached, allowedLeases: map[int64]bool{}}
 }
 
-// Put checks a put. To attach a key to a lease, the caller must be allowed to revoke the
-// lease.
+// Put returns nil if the caller may write key and, if prevKV is set, read it. To attach
+// the key to a lease, the caller must also be allowed to revoke the lease.
 func (c Check) Put(key []byte, lease int64, prevKV bool) error {
 	err := c.state.MayWrite(c.caller, key, nil)
 	if err == nil && lease != 0 {
@@ -96,7 +96,8 @@ func (c Check) Put(key []byte, lease int64, prevKV bool) error {
 	return err
 }
 
-// DeleteRange checks a delete.
+// DeleteRange returns nil if the caller may write the range and, if r.PrevKv is set, read
+// it.
 func (c Check) DeleteRange(r *pb.DeleteRangeRequest) error {
 	err := c.state.MayWrite(c.caller, r.GetKey(), r.GetRangeEnd())
 	if err == nil && r.GetPrevKv() {
@@ -105,8 +106,9 @@ func (c Check) DeleteRange(r *pb.DeleteRangeRequest) error {
 	return err
 }
 
-// Txn checks all compares and both branches of a transaction, because the choice of the
-// branch reveals the result of the compares.
+// Txn returns nil if the caller may execute the operations of both branches of t, and
+// read every key that t compares. Compares need read permission because the response
+// reveals their result.
 func (c Check) Txn(t *pb.TxnRequest) error {
 	for _, cmp := range t.GetCompare() {
 		if err := c.state.MayRead(c.caller, cmp.GetKey(), cmp.GetRangeEnd()); err != nil {
@@ -137,7 +139,7 @@ func (c Check) operation(op *pb.RequestOp) error {
 	return nil
 }
 
-// Revoke checks whether the caller may write every key that is attached to the lease.
+// Revoke returns nil if the caller may write every key that is attached to the lease.
 func (c Check) Revoke(lease int64) error {
 	if c.allowedLeases[lease] || c.state.MayAdminister(c.caller) == nil {
 		return nil

@@ -30,8 +30,8 @@ const eventFormat = 1
 // EventKind says how a change affected its key.
 type EventKind byte
 
-// The kinds are stored on disk. Created is a put of a key that did not exist. In
-// records of older stores such a put may be marked as Updated.
+// These EventKind values are stored on disk. The value Created marks a put of a key that
+// did not exist; older stores may have recorded such a put as Updated.
 const (
 	Updated EventKind = 0
 	Deleted EventKind = 1

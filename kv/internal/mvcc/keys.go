@@ -5,7 +5,8 @@ import (
 	"encoding/binary"
 )
 
-// The first byte of each key. The keyspaces are stored in the order of these bytes.
+// Every Pebble key starts with one of these bytes, which gives the type of data that it
+// stores. The keyspaces are stored in the order of these bytes.
 const (
 	attachSpace = 'a'
 	eventSpace  = 'e'

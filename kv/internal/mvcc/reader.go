@@ -42,13 +42,14 @@ type Reader struct {
 	point *pebble.Iterator // used by Get; opened on first use
 }
 
-// Buffers are reused by a Reader.
+// Buffers holds scratch space for keys, which a [Reader] reuses between calls.
 type Buffers struct {
 	seek, lower, upper []byte
 	user               []byte // unescaped user key
 }
 
-// maxBuffers is the size in bytes above which buffers are not kept.
+// maxBuffers is the total capacity, in bytes, above which [Buffers.Trim] frees the
+// buffers.
 const maxBuffers = 64 << 10
 
 // Trim drops the buffers if they are large.

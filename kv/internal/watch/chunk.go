@@ -76,7 +76,8 @@ type chunkCache struct {
 	reads   int           // number of chunks read, for tests
 }
 
-// chunkEntry is a chunk in the cache, or one that is being read.
+// chunkEntry is the cache entry for one part of the event log, which may still be loading
+// from disk.
 type chunkEntry struct {
 	from  mvcc.Revision
 	done  chan struct{} // closed once chunk and err are set
@@ -91,8 +92,8 @@ const (
 	chunkCacheBytes = 4 << 20 // bytes of versions that one chunk caches
 )
 
-// get returns the chunk that contains the given revision, for use by w. If it is not
-// cached, get calls read; concurrent callers wait for the result.
+// get returns the part of the event log that contains the given revision, for use by w.
+// On a cache miss it calls read(); concurrent callers wait for the result.
 func (cs *chunkCache) get(at mvcc.Revision, w *watcher, read func() (*chunk, error)) (*chunk, error) {
 	r, mustRead := cs.find(at)
 	if mustRead {

@@ -55,8 +55,8 @@ func (r *result) add(e *event) {
 	r.events, r.bytes = append(r.events, e), r.bytes+e.size()
 }
 
-// readHistory returns the next events that w has missed. It searches t.commits, or the
-// disk if t.commits is nil.
+// readHistory returns the next events that w has missed. It searches the in-memory
+// changes in t.commits, or the disk if t.commits is nil.
 func (h *Hub) readHistory(w *watcher, t task) (result, error) {
 	db, err := h.acquire()
 	if err != nil {

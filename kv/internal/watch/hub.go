@@ -165,7 +165,8 @@ func (h *Hub) enqueue(w *watcher) {
 	}
 }
 
-// unlock releases mu and wakes the groups in toWake.
+// unlock releases h.mu, and then signals the Ready channel of each watch group in
+// h.toWake.
 func (h *Hub) unlock() {
 	groups := h.toWake
 	h.toWake = nil
@@ -229,8 +230,8 @@ func (h *Hub) stopIfUnused() {
 	}
 }
 
-// startDispatcher starts the goroutine that dispatches the queue and wakes groups,
-// unless it runs.
+// startDispatcher starts the goroutine that passes queued changes to the watches and
+// wakes their readers. It does nothing if that goroutine is already running.
 func (h *Hub) startDispatcher() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -253,8 +254,8 @@ func (h *Hub) startDispatcher() {
 	})
 }
 
-// Close stops the goroutine and wakes every group, whose Poll then returns
-// [ErrClosed].
+// Close stops the hub's background goroutine and wakes every [Group], whose Poll then
+// returns [ErrClosed].
 func (h *Hub) Close() {
 	h.mu.Lock()
 	if !h.closed {

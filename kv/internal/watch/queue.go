@@ -36,8 +36,9 @@ func (q *commitQueue) put(changes []mvcc.Change, all bool, current int64, limit 
 	return true
 }
 
-// take empties the queue, and returns its commits and the store's revision. overflowed
-// reports whether commits were dropped since the last call.
+// take empties the queue, and returns the queued changes, one element per Apply call, and
+// the store's revision. The last result reports whether changes were dropped since the
+// previous call.
 func (q *commitQueue) take() (commits []*commit, revision int64, overflowed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

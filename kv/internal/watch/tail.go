@@ -49,7 +49,8 @@ func newCommit(changes []mvcc.Change) *commit {
 	return p
 }
 
-// commitBytes returns the memory that a commit of these changes takes.
+// commitBytes returns the approximate memory, in bytes, needed to keep these changes for
+// watches.
 func commitBytes(changes []mvcc.Change) int {
 	n := len(changes) * EventBytes
 	for i := range changes {
@@ -85,7 +86,8 @@ func (e *event) message() *mvccpb.Event {
 	return ev
 }
 
-// tail keeps the newest changes in memory: every revision r with dropped < r <= last.
+// tail is an in-memory buffer of the store's newest changes, shared by all watches. It
+// holds every revision r with tail.dropped < r <= tail.last.
 type tail struct {
 	commits       []*commit
 	bytes         int
@@ -96,8 +98,8 @@ func (t *tail) reset(last int64) {
 	t.commits, t.bytes, t.dropped, t.last = nil, 0, last, last
 }
 
-// add appends a commit, then drops the oldest ones while there are more than limit
-// bytes. The new commit is always kept.
+// add buffers the changes of one Apply call, then drops those of the oldest calls while
+// the buffer exceeds limit bytes. It never drops c.
 func (t *tail) add(c *commit, limit int) {
 	t.commits, t.bytes, t.last = append(t.commits, c), t.bytes+c.bytes, c.last()
 	for len(t.commits) > 1 && t.bytes > limit {
@@ -107,7 +109,8 @@ func (t *tail) add(c *commit, limit int) {
 	}
 }
 
-// indexOf returns the index of the first commit that ends at revision rev or later.
+// indexOf returns the index of the first element of t.commits that has a change at
+// revision rev or later.
 func (t *tail) indexOf(rev int64) int {
 	return sort.Search(len(t.commits), func(i int) bool { return t.commits[i].last() >= rev })
 }
@@ -125,8 +128,9 @@ func (t *tail) eventsAt(rev int64) iter.Seq[*event] {
 	}
 }
 
-// since returns the commits from revision rev on, and the last revision that they cover.
-// It stops once the commits hold at least the given number of events.
+// since returns the buffered changes from revision rev on, one element per Apply call,
+// and the last revision that they cover. It stops once the result holds at least the
+// given number of events.
 func (t *tail) since(rev int64, events int) (commits []*commit, through int64) {
 	i := t.indexOf(rev)
 	j, n := i, 0

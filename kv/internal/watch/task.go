@@ -49,7 +49,7 @@ func (h *Hub) take(g *Group, ws []*watcher) ([]*watcher, task, error) {
 	return ws, task{}, nil
 }
 
-// next removes the first watch from g.ready.
+// next dequeues and returns the group's first watch with undelivered events.
 func (g *Group) next() *watcher {
 	w := g.ready[0]
 	g.ready = g.ready[1:]
@@ -93,8 +93,8 @@ func (h *Hub) task(w *watcher) (task, bool) {
 	return t, true
 }
 
-// dueTask returns a task with the events of the revisions in w.due, as many as fit into
-// one batch.
+// dueTask collects from memory the events of the revisions that w has yet to receive
+// (w.due), as many as fit into one batch.
 func (h *Hub) dueTask(w *watcher) task {
 	t := task{events: w.group.scratch[:0]}
 	bytes := 0
@@ -138,8 +138,8 @@ func (h *Hub) delivered(g *Group, ws []*watcher, through int64) (more bool) {
 	return len(g.ready) > 0
 }
 
-// setBehind sets w.behind. When no watch is behind any more, the cached history is
-// dropped.
+// setBehind records whether w lags, and so must search the history for missed events.
+// When no watch lags any more, the cached history is dropped.
 func (h *Hub) setBehind(w *watcher, behind bool) {
 	switch {
 	case behind && !w.behind:
@@ -176,7 +176,7 @@ type partialWatch struct {
 	next mvcc.Revision // of the first event that is not delivered
 }
 
-// task returns the task that reads the rest of the partly delivered revision.
+// task returns the position from which to read the rest of the partly delivered revision.
 func (c partialWatch) task() task { return task{from: c.next.Main, fromSub: c.next.Sub} }
 
 // splitBefore removes the events from the n-th on. The next batch will start with
@@ -194,7 +194,8 @@ func (r *result) partial() bool {
 }
 
 // deliveredPart records that w has received all revisions <= through, and part of the
-// next revision. It clears w.due, because w will search the history for all later events.
+// next revision. It clears w's list of undelivered revisions, because w will search the
+// history for all later events.
 func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.mu.Lock()
 	defer h.unlock()
