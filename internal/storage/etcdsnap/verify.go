@@ -26,11 +26,13 @@ func damaged(format string, args ...any) error {
 
 // These constants describe bbolt's page layout; see internal/common/page.go in bbolt.
 const (
-	pageHeaderLen = 16 // ID (8), flags (2), number of elements (2), overflow (4)
-	elementLen    = 16 // in a branch page: offset of the key (4), its length (4), ID of the child (8)
-	branchFlag    = 1
-	leafFlag      = 2
-	boltMagic     = 0xED0CDAED // follows the header of the first page
+	pageHeaderLen      = 16 // ID (8), flags (2), number of elements (2), overflow (4)
+	elementLen         = 16 // in a branch page: offset of the key (4), its length (4), ID of the child (8)
+	bucketHeaderLen    = 16 // ID of the root page (8), or 0 if a leaf page follows; sequence number (8)
+	maxBucketListPages = 16 // etcd's ten buckets need one or two pages
+	branchFlag         = 1
+	leafFlag           = 2
+	boltMagic          = 0xED0CDAED // follows the header of the first page
 )
 
 // openFile opens a file that starts like a bbolt database.
@@ -90,7 +92,7 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) 
 	}
 	pageSize := int64(tx.DB().Info().PageSize)
 	seen := make([]bool, tx.Size()/pageSize)
-	checkTree := func(_ []byte, b *bolt.Bucket) error {
+	checkTree := func(name []byte, b *bolt.Bucket) error {
 		if b.Root() == 0 { // a small bucket, which is stored inside its parent
 			return nil
 		}
@@ -108,6 +110,13 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) 
 			flags, count := binary.NativeEndian.Uint16(header[8:]), int(binary.NativeEndian.Uint16(header[10:]))
 			if flags == leafFlag {
 				entries += int64(count)
+				if name == nil { // the page lists buckets
+					length := min(1+int64(binary.NativeEndian.Uint32(header[12:])), maxBucketListPages) * pageSize
+					page, err := io.ReadAll(io.NewSectionReader(f, int64(id)*pageSize, length))
+					if err != nil || !validLeaf(page, true) {
+						return damaged("the list of buckets in page %d is invalid", id)
+					}
+				}
 				continue
 			}
 			elements := make([]byte, count*elementLen)
@@ -124,4 +133,30 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) 
 		err = tx.ForEach(checkTree)
 	}
 	return entries, err
+}
+
+// validLeaf reports whether page is a leaf page that contains all its keys and values. If
+// the values are buckets, it also checks the pages inside them. bbolt copies such pages to
+// the heap, where a wrong offset would read other memory instead of causing a fault.
+func validLeaf(page []byte, ofBuckets bool) bool {
+	if len(page) < pageHeaderLen || binary.NativeEndian.Uint16(page[8:]) != leafFlag {
+		return false
+	}
+	count := int(binary.NativeEndian.Uint16(page[10:]))
+	if len(page) < pageHeaderLen+count*elementLen {
+		return false
+	}
+	for i := range count {
+		element := page[pageHeaderLen+i*elementLen:] // flags, offset of the key, its length, length of the value
+		field := func(n int) int64 { return int64(binary.NativeEndian.Uint32(element[4*n:])) }
+		start := field(1) + field(2)
+		if start+field(3) > int64(len(element)) {
+			return false
+		}
+		value := element[start : start+field(3)]
+		if ofBuckets && (len(value) < bucketHeaderLen || binary.NativeEndian.Uint64(value) == 0 && !validLeaf(value[bucketHeaderLen:], false)) {
+			return false
+		}
+	}
+	return true
 }
