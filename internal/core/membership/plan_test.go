@@ -164,3 +164,18 @@ func TestPaused(t *testing.T) {
 		}
 	}
 }
+
+// A leader is never demoted. If it counted as one of two dead voters, four would be left.
+func TestStalledLeaderDoesNotCountAsDead(t *testing.T) {
+	s := State{Leader: 1}
+	for id := cluster.NodeID(1); id <= 5; id++ {
+		m := MemberState{Member: cluster.Member{ID: id, Name: fmt.Sprint("n", id), Role: cluster.Voter}, Active: true}
+		if id <= 2 {
+			m.Active, m.Stalled, m.SilentTicks = false, true, 100
+		}
+		s.Members = append(s.Members, m)
+	}
+	if c, _ := Plan(s, Policy{TargetVoters: 5, MinVoters: 3, DeadTicks: 10}); !c.Empty() {
+		t.Errorf("planned %+v, want no change", c)
+	}
+}

@@ -1,9 +1,10 @@
 package membership
 
 // isDead reports whether a voter has been silent for so long that a learner should
-// replace it.
+// replace it. A leader with a stalled disk is never dead: it can be demoted only after
+// it has transferred leadership.
 func (v *view) isDead(m MemberState) bool {
-	return !m.Active && v.policy.DeadTicks > 0 && m.SilentTicks >= v.policy.DeadTicks
+	return !m.Active && m.Member.ID != v.Leader && v.policy.DeadTicks > 0 && m.SilentTicks >= v.policy.DeadTicks
 }
 
 func (v *view) dead() []MemberState { return where(v.voters, v.isDead) }
