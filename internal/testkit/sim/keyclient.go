@@ -74,8 +74,10 @@ func (c *clients) requests(t *checker) []history.Request {
 				c.w.fail("%d: the member said %s, the log says %s", i, r, applied.answer)
 			}
 			r.Answer = applied.answer
-			if a.op.Fate == history.Unknown { // the client got no response, but the log shows when the request took effect
-				r.Return = applied.at
+			// A write takes effect when it is committed. Requiring that is stricter, and keeps
+			// the search short if many writes were in flight together.
+			if a.op.Fate == history.Unknown || applied.at <= r.Return {
+				r.Call, r.Return = applied.at, applied.at
 			}
 		}
 		rs = append(rs, r)

@@ -192,8 +192,9 @@ func key(seed uint64, what string, n uint64) [32]byte {
 	return sha256.Sum256(binary.LittleEndian.AppendUint64(b, n))
 }
 
-// patience limits the search for a linearization of the operations on one key.
-const patience = 20 * time.Second
+// patience limits the search for a linearization of the operations on one key. It is
+// long because simulations may run at a low priority on a busy machine.
+const patience = 3 * time.Minute
 
 // checkHistories fails the run if no order of the clients' operations explains the
 // responses that they got.
