@@ -157,13 +157,13 @@ check-tests: ## the part of `make check` that often waits, for processes and tim
 	$(MAKE) --no-print-directory bench-test
 	$(MAKE) --no-print-directory lint
 	$(MAKE) --no-print-directory compat
+	$(MAKE) --no-print-directory fuzz
 
 # It gets the CPU time that the tests leave.
 .PHONY: check-search
 check-search: ## the part of `make check` that computes all the time, at low priority
 	nice $(MAKE) --no-print-directory sim
 	nice $(MAKE) --no-print-directory explore
-	nice $(MAKE) --no-print-directory fuzz
 
 .PHONY: bench-etcd
 bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h tells more)
