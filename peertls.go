@@ -22,7 +22,8 @@ type PeerTLS struct {
 	// SystemRoots replaces CAFile by the authorities that the operating system trusts. A member
 	// that is dialled must have a certificate for the name or address that it advertises. A
 	// member that dials shows no certificate. So every node that can reach the peer port is
-	// accepted, as without TLS; use JoinToken to restrict that. All members must set it.
+	// accepted, as without TLS; use JoinToken to keep other nodes out. If one member sets
+	// SystemRoots, all members must.
 	SystemRoots bool
 
 	// ClientCertFile and ClientKeyFile replace CertFile and KeyFile on connections that this

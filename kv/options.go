@@ -106,8 +106,8 @@ const engineFormat = pebble.FormatValueSeparation
 // a compaction, or reading the statistics of a table.
 //
 // Pebble retries this work forever, with new files each time. So the store continues
-// after a temporary error of the operating system. It also continues after an error
-// because the disk is full, but not while it closes. Any other error means that data can't be
+// after a temporary error of the operating system. It also continues after a
+// disk-full error, unless the store is closing. Any other error means that data can't be
 // written or read, and stops the store: a member that can't flush can't compact its
 // log.
 func (s *Store) backgroundError(err error) {

@@ -128,5 +128,5 @@ func List(words []string) string {
 	}
 }
 
-// Names returns the names of members, sorted, as an enumeration.
+// Names returns the names of members, sorted, in the form "a, b and c".
 func Names(names []string) string { return List(slices.Sorted(slices.Values(names))) }

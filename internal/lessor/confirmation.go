@@ -7,7 +7,8 @@ import "time"
 const DefaultGrace = time.Second
 
 // maxAge returns how long a leader may renew leases after a quorum has confirmed its
-// leadership. The rest of the grace period allows for clocks of different speed.
+// leadership. It is less than grace, the extra time that a new leader gives each lease,
+// to allow for clocks of different speed.
 func maxAge(grace time.Duration) time.Duration { return grace * 3 / 4 }
 
 // confirmation records when the leader of a term asked a quorum whether it still leads, by the

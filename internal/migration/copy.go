@@ -83,8 +83,8 @@ func (w *writer) copyThrough(ctx context.Context, f *etcdsnap.File, revision int
 
 // deleteMissing deletes each key whose newest local version is missing from the snapshot
 // f. etcd has overwritten or deleted such a key, and may have compacted the tombstone
-// away. The deletes are written at the given revision. Clients never see them, because
-// that revision is compacted before it becomes readable.
+// away. Overwritten keys return with the rest of the snapshot. The deletes are written at
+// the given revision, which etcd has compacted, so they don't change the readable history.
 func (w *writer) deleteMissing(ctx context.Context, f *etcdsnap.File, revision int64) error {
 	return w.Store.MigratedKeys(func(puts []etcdsnap.Change) error {
 		missing, err := f.Missing(puts)

@@ -39,7 +39,7 @@ func (b *back) repeat(ctx context.Context, changes []*mvccpb.KeyValue) error {
 	return nil
 }
 
-// repeatRevoke replays a revision in etcd by revoking a lease, and returns the response
+// repeatRevoke copies a revision to etcd by revoking a lease there, and returns the response
 // header. It does so only if the revision is too large for a transaction and deletes
 // exactly the keys of one lease. Otherwise it returns nil, nil.
 func (b *back) repeatRevoke(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {

@@ -11,7 +11,7 @@ func (v *view) removeUnseen() (Change, Why) {
 
 // removeDead removes learners that have been silent for too long, if there are
 // enough voters without them and all voters are active. A removal can't be undone,
-// so it comes last.
+// so Plan tries promotions and demotions first.
 func (v *view) removeDead() (Change, Why) {
 	if len(v.voters) < v.target || countActive(v.voters) < len(v.voters) {
 		return Change{}, nil

@@ -68,7 +68,7 @@ func (v *view) demoteDead() (Change, Why) {
 	return Change{Demote: ids(chosen)}, v.reasons(chosen, codeDemotingDead)
 }
 
-// whySwap returns the reasons for a swap.
+// whySwap explains why a learner replaces a voter, with one reason for each of them.
 func (v *view) whySwap(s swap) Why {
 	code := codeReplacing
 	if replaces(s.in, s.out) {

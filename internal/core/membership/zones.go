@@ -52,8 +52,8 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 	return best, found
 }
 
-// improvesZones reports whether the votes would be spread better if the standby m
-// were a voter.
+// improvesZones reports whether the voters would be spread more evenly over the zones
+// if the learner m replaced one of them.
 func (v *view) improvesZones(m MemberState) bool {
 	zones := countZoneVotes(v.voters)
 	_, ready := find(v.standbys, m.Member.ID)

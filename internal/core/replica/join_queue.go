@@ -111,7 +111,7 @@ func joinOf(c wire.Change) (cluster.Member, bool) {
 	return cluster.Member{}, false
 }
 
-// whyJoinsWait returns a reason that names the nodes in the queue.
+// whyJoinsWait explains which nodes have to wait before they may join, if any do.
 func (r *Replica) whyJoinsWait() []event.Reason {
 	if r.termStart == 0 || len(r.peers.joinQueue) == 0 {
 		return nil

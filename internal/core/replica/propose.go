@@ -186,8 +186,8 @@ func (r *Replica) forward() {
 	}
 }
 
-// markInFlight removes the first n waiting commands, which were proposed or forwarded
-// in this term.
+// markInFlight takes the first n commands from the queue after they were proposed or
+// forwarded, and records those of this member as in flight.
 func (r *Replica) markInFlight(n int) {
 	p := &r.proposals
 	for _, w := range p.waiting[:n] {

@@ -99,8 +99,8 @@ func (s *stallWatch) busy(tick uint64) uint64 {
 
 func (s *stallWatch) hangs(tick uint64) bool { return s.busy(tick) >= s.limit }
 
-// check updates s.stalled and reports whether the value has changed. It runs at each
-// tick.
+// check decides whether the log writer or applier that s watches has stalled, and reports
+// whether that has changed. It runs at each tick.
 func (s *stallWatch) check(tick uint64) bool {
 	was := s.stalled
 	switch {

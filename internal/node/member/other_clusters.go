@@ -35,7 +35,7 @@ func (v *View) InOtherCluster(peer wire.Hello, r *wire.Refusal) bool {
 	return r != nil && r.Code == wire.RefusedClusterID && peer.Stage == wire.InCluster
 }
 
-// OtherClusterSeen records a member of another cluster with the same name.
+// OtherClusterSeen records a node whose cluster has the name of this cluster, but another ID.
 func (m *Member) OtherClusterSeen(self wire.Identity, id cluster.ClusterID) {
 	if m.failed || m.rep == nil || id.IsZero() || id == m.state.ClusterID {
 		return

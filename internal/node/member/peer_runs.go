@@ -31,7 +31,7 @@ type peerRun struct {
 	copiedBoot string // a run that began while an earlier one was still running, so on a copy of the disk
 }
 
-// runsByID holds the last known process start of each member. Views share the map, so
+// runsByID describes the last known process of each member. Views share the map, so
 // it is copied instead of modified.
 type runsByID map[cluster.NodeID]peerRun
 

@@ -94,7 +94,8 @@ func (m *Member) takeSnapshot() {
 	})
 }
 
-// Completed must be called for each finished job of the applier, in order.
+// Completed handles the result of a job of the applier. It must be called for each job, in
+// order.
 func (m *Member) Completed(c Completion) {
 	if m.failed {
 		return

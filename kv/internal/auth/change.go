@@ -194,7 +194,7 @@ func (e *edit) userChangePassword(r *pb.AuthUserChangePasswordRequest) error {
 	return e.setPassword(&authpb.User{Name: u.GetName(), Roles: u.GetRoles(), Options: u.GetOptions()}, r.GetHashedPassword())
 }
 
-// setPassword writes a user with the password whose hash is given in base64.
+// setPassword stores u with a new password hash, which is given in base64.
 func (e *edit) setPassword(u *authpb.User, hash string) (err error) {
 	if !u.GetOptions().GetNoPassword() {
 		if u.Password, err = base64.StdEncoding.DecodeString(hash); err != nil {

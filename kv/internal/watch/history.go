@@ -218,8 +218,8 @@ func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	return false
 }
 
-// addEvent adds an event of the log if the watch selects it. more is false if the
-// result is complete without this event.
+// addEvent adds a stored event to the result if the watch selects it. more is false if
+// reading must stop before this event.
 func (r *historyReader) addEvent(c *chunk, e *chunkEvent) (more bool, err error) {
 	if e.Main > r.through {
 		return false, nil
