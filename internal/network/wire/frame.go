@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"slices"
 )
 
 // Kind is the type of a frame.
@@ -76,8 +75,10 @@ func ReadFrame(r io.Reader, buf *[]byte, limit int) (Kind, []byte, error) {
 	if buf == nil {
 		buf = new([]byte)
 	}
-	*buf = slices.Grow((*buf)[:0], int(n))[:n]
-	b := *buf
+	if cap(*buf) < int(n) {
+		*buf = make([]byte, n)
+	}
+	b := (*buf)[:n]
 	if _, err := io.ReadFull(r, b); err != nil {
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF

@@ -14,6 +14,7 @@ import (
 
 func FuzzReadFrame(f *testing.F) {
 	f.Add(AppendFrame(nil, KindMessages, []byte("abc")), 10)
+	f.Add(AppendFrame(nil, KindMessages, []byte("abc")), 3)
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 5}, MaxFrame)
 	f.Fuzz(func(t *testing.T, b []byte, limit int) {
 		limit = max(0, min(limit, 1<<16))
