@@ -64,6 +64,7 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 		panic(fmt.Sprintf("replica: leader of term %d without an entry of that term", r.basic.GetTerm()))
 	}
 	r.proposals.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
+	r.notices.awaited = map[cluster.NodeID]uint64{}
 	r.changes.inherited = len(r.confs) > 0
 	r.peers.startTerm(r.tick)
 	r.slowWrites = slowWrites{}

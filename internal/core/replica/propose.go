@@ -161,6 +161,7 @@ func (r *Replica) proposeGroup() {
 		p.group = nil
 	}
 	if r.propose(&raftpb.Entry{Data: data}) == nil {
+		r.notices.proposed(p.waiting[:n], r.last)
 		// The entry is of the current term. In a later one this member could lead only
 		// after another Effects, and raft would have refused the entry until then.
 		r.markInFlight(n)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // reads holds the linearizable reads (Raft thesis, section 6.4). All reads that wait
@@ -54,8 +55,38 @@ func (r *Replica) issueReads() {
 		q.first = q.next
 	}
 	q.resend, q.sent = false, r.tick
-	r.raft.ReadIndex(binary.BigEndian.AppendUint64(nil, q.next))
+	request := binary.BigEndian.AppendUint64(make([]byte, 0, readRequestLen), q.next)
+	r.raft.ReadIndex(binary.BigEndian.AppendUint64(request, r.raft.BasicStatus().GetTerm()))
 	q.next++
+}
+
+// readRequestLen is the length of the context of a ReadIndex request: the number of the
+// request and the term of its sender. Release 0.1.0 sends only the number. Every leader
+// returns the context unchanged.
+const readRequestLen = 16
+
+// confirmRead responds to a follower's MsgReadIndex without a round of heartbeats, if
+// the follower and this leader form a quorum. It reports whether it has responded.
+//
+// The heartbeats prove that a quorum was still in the leader's term after the reads
+// began. The request proves the same for its sender, because it contains the sender's term.
+func (r *Replica) confirmRead(m *raftpb.Message) bool {
+	voters := r.conf.GetVoters()
+	if len(voters) > 3 || r.joint() || !slices.Contains(voters, m.GetFrom()) || !slices.Contains(voters, m.GetTo()) {
+		return false
+	}
+	if len(m.GetEntries()) != 1 || len(m.GetEntries()[0].GetData()) != readRequestLen {
+		return false
+	}
+	senderTerm := binary.BigEndian.Uint64(m.GetEntries()[0].GetData()[8:])
+	now := r.raft.BasicStatus() // r.basic lacks the messages since the last Effects
+	if now.RaftState != raft.StateLeader || now.GetTerm() != r.basic.GetTerm() || senderTerm != now.GetTerm() {
+		return false
+	}
+	r.sends.raft(&raftpb.Message{
+		Type: raftpb.MsgReadIndexResp.Enum(), From: m.To, To: m.From, Term: now.Term, Index: now.Commit, Entries: m.GetEntries(),
+	})
+	return true
 }
 
 // canReadIndex reports whether a leader is known. If this member leads, it must have
@@ -78,7 +109,7 @@ func (r *Replica) retryReads() {
 
 func (r *Replica) handleReadState(s raft.ReadState) {
 	q := &r.reads
-	if len(s.RequestCtx) != 8 || len(q.batch) == 0 || binary.BigEndian.Uint64(s.RequestCtx) < q.first {
+	if len(s.RequestCtx) != readRequestLen || len(q.batch) == 0 || binary.BigEndian.Uint64(s.RequestCtx) < q.first {
 		return // a second response for an earlier batch
 	}
 	q.confirmed = append(q.confirmed, confirmedReads{s.Index, q.batch})

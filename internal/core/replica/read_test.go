@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"encoding/binary"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -112,7 +113,7 @@ func TestCutOffLeaderReleasesNoRead(t *testing.T) {
 // Questions and answers may be lost; the reader asks again.
 func TestLostReadIndexIsAskedAgain(t *testing.T) {
 	for _, typ := range []raftpb.MessageType{raftpb.MsgReadIndex, raftpb.MsgReadIndexResp, raftpb.MsgHeartbeatResp} {
-		w := newWorld(t, 4, 3, 3)
+		w := newWorld(t, 4, 5, 5) // with three voters, a follower's read needs no heartbeat
 		w.elect(1)
 		n := w.nodes[2]
 		count := 0
@@ -148,5 +149,49 @@ func TestReadsGoInBatches(t *testing.T) {
 	w.ticks(2)
 	if n.seen.reads[first] == 0 || n.seen.reads[second] == 0 || n.seen.reads[gone] != 0 {
 		t.Fatalf("released %v", n.seen.reads)
+	}
+}
+
+func TestFollowerReadNeedsHeartbeatsOnlyIfTwoAreNoQuorum(t *testing.T) {
+	for voters, want := range map[int]bool{3: true, 4: false, 5: false} {
+		w := newWorld(t, 6, voters, 5)
+		w.elect(1)
+		w.settle()
+		w.lose = func(_, _ cluster.NodeID, m *raftpb.Message) bool { return m.GetType() == raftpb.MsgHeartbeat }
+		token := w.nodes[2].read()
+		w.settle()
+		if got := w.nodes[2].seen.reads[token] > 0; got != want {
+			t.Errorf("%d voters: read released without heartbeats: %v, want %v", voters, got, want)
+		}
+	}
+}
+
+func TestOnlyAVoterInTheLeadersTermConfirmsARead(t *testing.T) {
+	inTerm := func(term uint64) []byte { return binary.BigEndian.AppendUint64(make([]byte, 8), term) }
+	for name, c := range map[string]struct {
+		from    uint64
+		request func(leaderTerm uint64) []byte
+		deposed bool // the leader has seen a higher term since the last Effects
+		want    bool
+	}{
+		"voter":          {from: 2, request: inTerm, want: true},
+		"not a voter":    {from: 9, request: inTerm},
+		"later term":     {from: 2, request: func(term uint64) []byte { return inTerm(term + 1) }},
+		"release 0.1.0":  {from: 2, request: func(uint64) []byte { return make([]byte, 8) }},
+		"deposed leader": {from: 2, request: inTerm, deposed: true},
+	} {
+		w := newWorld(t, 7, 3, 3)
+		r := w.elect(1).rep
+		w.settle()
+		term := r.basic.GetTerm()
+		if c.deposed {
+			r.Step(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(term + 1)})
+		}
+		got := r.confirmRead(&raftpb.Message{
+			Type: raftpb.MsgReadIndex.Enum(), From: &c.from, To: new(uint64(1)), Entries: []*raftpb.Entry{{Data: c.request(term)}},
+		})
+		if got != c.want {
+			t.Errorf("%s: confirmed: %v, want %v", name, got, c.want)
+		}
 	}
 }

@@ -24,6 +24,7 @@ func (r *Replica) Effects() Effects {
 	r.releaseReads()
 	if r.confirming == 0 {
 		r.out.Send = r.sends.take()
+		r.notices.markDeferrable(r.out.Send)
 	}
 	if r.storage.wanted {
 		r.out.TakeSnapshot = true
@@ -110,6 +111,7 @@ func (r *Replica) confirmsConfChange(rd raft.Ready) bool {
 		return false
 	}
 	r.confirming++
+	r.notices.confCommit = commit
 	return true
 }
 

@@ -52,6 +52,7 @@ type Replica struct {
 	confirming int      // unfinished Appends that confirm a configuration change; nothing is sent before they are done
 
 	proposals  proposals
+	notices    commitNotices
 	reads      reads
 	changes    changes
 	peers      peers
@@ -175,6 +176,9 @@ func (r *Replica) Step(m *raftpb.Message) {
 	}
 	r.noteVoteMessage(m)
 	r.peerHeard(cluster.NodeID(m.GetFrom()))
+	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {
+		return
+	}
 	// An error means that the message no longer matters: it comes from a node that is not
 	// a member, or responds to a request of an earlier term.
 	_ = r.raft.Step(m)

@@ -30,6 +30,7 @@ type world struct {
 	cut    map[[2]cluster.NodeID]bool                            // no packet gets through from the first to the second
 	lose   func(from, to cluster.NodeID, m *raftpb.Message) bool // nil: nothing is lost
 	old    bool                                                  // members can't read reports of a stall, as those of protocol version 1
+	onSend func(to cluster.NodeID, b *wire.Batch)                // called for each batch; may be nil
 	truth  truth
 }
 
@@ -202,6 +203,9 @@ func (n *node) drain() {
 // post puts batches on their way, each message in a packet of its own.
 func (n *node) post(out []Outgoing) {
 	for _, o := range out {
+		if n.w.onSend != nil {
+			n.w.onSend(o.To, o.Batch)
+		}
 		b := o.Batch
 		for i := range b.Raft {
 			n.send(o.To, wire.Batch{Raft: b.Raft[i : i+1]})

@@ -38,6 +38,7 @@ type peer struct {
 	mu        sync.Mutex
 	addr      string
 	queue     queue
+	deferral  deferral
 	connected bool
 	protocol  int       // version of the connection; 0: not connected
 	since     time.Time // of the last change of connected
@@ -49,19 +50,22 @@ type peer struct {
 
 func newPeer(t *Transport, id cluster.NodeID, addr string) *peer {
 	ctx, cancel := context.WithCancel(t.ctx)
-	return &peer{
+	p := &peer{
 		t: t, id: id, addr: addr, ctx: ctx, cancel: cancel, began: time.Now(),
 		queued: make(chan struct{}, 1), connectNow: make(chan struct{}, 1), dialling: make(chan struct{}, 1),
 	}
+	p.deferral.wake = func() { signal(p.queued) }
+	return p
 }
 
 // push queues a batch. It returns false if the queue is full.
 func (p *peer) push(b *wire.Batch) bool {
 	p.mu.Lock()
-	ok := p.queue.push(b, p.t.cfg.MaxQueueBytes, time.Now())
-	p.mu.Unlock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	ok := p.queue.push(b, p.t.cfg.MaxQueueBytes, now)
 	if ok {
-		signal(p.queued)
+		p.deferral.queued(b.Deferrable, now)
 	}
 	return ok
 }

@@ -39,6 +39,9 @@ func (q *queue) push(b *wire.Batch, limit int, now time.Time) bool {
 // take empties the queue and returns its items.
 func (q *queue) take() []queued {
 	items := q.items
+	if len(items) == 0 {
+		return nil
+	}
 	q.items, q.spare = q.spare[:0], nil
 	q.bytes = 0
 	return items

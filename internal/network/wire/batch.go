@@ -42,6 +42,10 @@ type Batch struct {
 	Forwards []Forward
 	Rejects  []ForwardReject
 	Stall    *Stall // nil: nothing to report. Only peers that speak protocol version 2 can read it
+
+	// Deferrable allows the sender to delay the batch briefly, to send it together with the
+	// next one. It is not encoded.
+	Deferrable bool
 }
 
 // ErrCorruptBatch is returned if a batch can't be decoded.
