@@ -1,6 +1,9 @@
 package kv
 
 import (
+	"bytes"
+	"hash/maphash"
+
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -22,6 +25,7 @@ import (
 // empty.
 type recent struct {
 	young, old recentTable
+	seed       maphash.Seed
 
 	limit      int  // maximum number of changes cached in one Apply call
 	added      int  // number of changes cached in the current call
@@ -29,11 +33,11 @@ type recent struct {
 }
 
 func newRecent(applied uint64) recent {
-	return recent{young: newRecentTable(applied), old: newRecentTable(applied), limit: maxRecentChanges}
+	return recent{young: newRecentTable(applied), old: newRecentTable(applied), seed: maphash.MakeSeed(), limit: maxRecentChanges}
 }
 
 // maxRecentChanges is the maximum number of changes per Apply call whose key metadata is
-// cached in memory. That many take about 40 MiB.
+// cached in memory. That many take about 20 MiB.
 const maxRecentChanges = 1 << 18
 
 // add caches the key metadata of changes that were just written to Pebble. If there are
@@ -75,8 +79,9 @@ func (r *recent) flushed(durable, applied uint64) {
 }
 
 func (r *recent) get(key []byte) (mvcc.Meta, bool) {
+	hash := maphash.Bytes(r.seed, key)
 	for _, t := range []*recentTable{&r.young, &r.old} {
-		if i, ok := t.index[unsafeString(key)]; ok {
+		if i, _ := t.find(key, hash); i >= 0 {
 			return t.metas[i], true
 		}
 	}
@@ -84,33 +89,55 @@ func (r *recent) get(key []byte) (mvcc.Meta, bool) {
 }
 
 // put stores the metadata of key, which it copies. Version 0 means deleted.
-func (r *recent) put(key []byte, m mvcc.Meta) {
-	t := &r.young
-	if i, ok := t.index[unsafeString(key)]; ok {
-		t.metas[i] = m
-		return
-	}
-	t.index[unsafeString(t.keys.clone(key))] = int32(len(t.metas))
-	t.metas = append(t.metas, m)
-}
+func (r *recent) put(key []byte, m mvcc.Meta) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
 
+// recentTable maps keys to their metadata. It has no pointer for each key, so the garbage
+// collector does not have to scan it.
 type recentTable struct {
-	from  uint64           // the table has the keys of all commands applied after this index, until the next table begins
-	index map[string]int32 // positions in metas; the strings alias keys
-	metas []mvcc.Meta
-	keys  arena
+	from uint64 // the table has the keys of all commands applied after this index, until the next table begins
+
+	index  map[uint32]int32 // positions in metas, by the hash of the key; a colliding key takes the next free number
+	metas  []mvcc.Meta
+	keys   []byte // all keys, in the order of metas
+	bounds []int  // key i is keys[bounds[i]:bounds[i+1]]
 }
 
 func newRecentTable(from uint64) recentTable {
-	return recentTable{from: from, index: map[string]int32{}}
+	return recentTable{from: from, index: map[uint32]int32{}, bounds: []int{0}}
+}
+
+// find returns the position of key in t.metas, or -1 if the key is missing. slot is the
+// number under which t.index has the key, or would store it.
+func (t *recentTable) find(key []byte, hash uint64) (i int32, slot uint32) {
+	for slot = uint32(hash); ; slot++ {
+		i, ok := t.index[slot]
+		if !ok {
+			return -1, slot
+		}
+		if bytes.Equal(t.keys[t.bounds[i]:t.bounds[i+1]], key) {
+			return i, slot
+		}
+	}
+}
+
+func (t *recentTable) put(key []byte, hash uint64, m mvcc.Meta) {
+	i, slot := t.find(key, hash)
+	if i >= 0 {
+		t.metas[i] = m
+		return
+	}
+	t.index[slot] = int32(len(t.metas))
+	t.metas = append(t.metas, m)
+	t.keys = append(t.keys, key...)
+	t.bounds = append(t.bounds, len(t.keys))
 }
 
 // reset empties the table. It keeps the memory unless most of it was unused.
 func (t *recentTable) reset(from uint64) {
-	if 8*len(t.metas) < cap(t.metas) {
+	if 8*len(t.metas) < cap(t.metas) || 8*len(t.keys) < cap(t.keys) {
 		*t = newRecentTable(from)
 		return
 	}
 	clear(t.index)
-	t.from, t.metas, t.keys = from, t.metas[:0], arena{}
+	t.from, t.metas, t.keys, t.bounds = from, t.metas[:0], t.keys[:0], t.bounds[:1]
 }

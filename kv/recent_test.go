@@ -83,3 +83,22 @@ func TestRecentOverflow(t *testing.T) {
 		}
 	}
 }
+
+func TestRecentTableKeepsKeysWithTheSameHashApart(t *testing.T) {
+	const hash = 1<<32 - 1 // the next slot is 0
+	table := newRecentTable(0)
+	keys := []string{"a", "ab", "", "b"}
+	for version := range int64(2) {
+		for i, key := range keys {
+			table.put([]byte(key), hash, mvcc.Meta{Create: int64(i), Version: version})
+		}
+	}
+	for want, key := range keys {
+		if i, _ := table.find([]byte(key), hash); i < 0 || table.metas[i] != (mvcc.Meta{Create: int64(want), Version: 1}) {
+			t.Errorf("key %q is at position %d of %v", key, i, table.metas)
+		}
+	}
+	if i, _ := table.find([]byte("c"), hash); i >= 0 {
+		t.Errorf("a missing key was found at position %d", i)
+	}
+}

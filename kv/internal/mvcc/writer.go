@@ -1,7 +1,9 @@
 package mvcc
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -14,15 +16,23 @@ type Writer struct {
 	MissedDelete bool
 
 	key, record []byte
+	order       []int32 // indexes of the changes, sorted by key
 }
 
 // Write adds the changes and their event log records to a batch.
 func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
-	for i := range changes {
-		w.version(b, &changes[i])
-	}
 	err := w.events(b, changes)
 	w.MissedDelete = false
+	// Pebble searches the memtable from the place of the previous key, so sorted keys are
+	// inserted faster.
+	w.order = w.order[:0]
+	for i := range changes {
+		w.order = append(w.order, int32(i))
+	}
+	slices.SortFunc(w.order, func(i, j int32) int { return bytes.Compare(changes[i].Key, changes[j].Key) })
+	for _, i := range w.order {
+		w.version(b, &changes[i])
+	}
 	return err
 }
 
