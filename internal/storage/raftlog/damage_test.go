@@ -108,14 +108,7 @@ func TestBitFlipsAfterClose(t *testing.T) {
 // Everything else is refused or harmless.
 func TestBitFlipsAfterCrash(t *testing.T) {
 	fs, l, states := damageable(t)
-	last := int64(0)
-	lastPath := l.w.seg.path
-	fs.SetHook(func(op crashfs.Op) error {
-		if op.Kind == crashfs.Write {
-			last = op.Offset
-		}
-		return nil
-	})
+	last, lastPath := l.w.off, l.w.seg.path
 	b := Batch{Entries: run(7, 3, 1, 40), Sync: true}
 	must(t, l.Append([]Batch{b}))
 	states = append(states, states[len(states)-1].after(b))

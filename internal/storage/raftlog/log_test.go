@@ -142,10 +142,15 @@ func TestOneWriteOneSync(t *testing.T) {
 	})
 	for i := range uint64(50) {
 		ops = nil
+		size := l.w.seg.size.Load()
 		must(t, l.Append([]Batch{
 			{Entries: run(3*i+1, 1, 3, 30_000), Sync: true}, {HardState: hard(1, 1, i)}, {Sync: true},
 		}))
-		if got := strings.Join(ops, ", "); got != "write, sync data" {
+		want := "write, sync data"
+		if l.w.off > size { // zeros extend the file
+			want = "write, write, sync data"
+		}
+		if got := strings.Join(ops, ", "); got != want {
 			t.Fatalf("append %d: %s", i, got)
 		}
 	}

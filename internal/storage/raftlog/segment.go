@@ -59,12 +59,15 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 
 // aheadBytes is how far a segment is filled with zeros beyond its last record.
 // Records then overwrite existing bytes, so that fdatasync doesn't have to store a
-// new file size. The zeros are part of the write that reaches the end of the file.
+// new file size. The zeros are synced with the record that reaches the end of the file.
 //
 // Measured on ext4, a synced append then takes 25 % less time. fallocate is as
 // good for small records only. Filling the whole segment at its start would delay
 // one append for too long.
 const aheadBytes = 1 << 20
+
+// zeros is never written, so it takes no physical memory.
+var zeros [aheadBytes]byte
 
 // keepBuffer is the largest record buffer that is kept for the next append.
 const keepBuffer = 8 << 20
@@ -83,34 +86,38 @@ type writer struct {
 func (l *Log) writeRecord() error {
 	w := &l.w
 	l.buf = sealRecord(l.buf, 0, header{segment: w.seg.number, seq: w.seq, offset: w.off, synced: w.synced})
-	n := int64(len(l.buf))
-	end, size := w.off+n, w.seg.size.Load()
-	if end > size {
-		size = end + min(aheadBytes, max(0, l.opt.SegmentBytes-end))
-		l.buf = append(l.buf, make([]byte, size-end)...)
-	}
 	// A write that failed on a full disk can be repeated, because it was never
-	// synced: the next write replaces whatever part of it reached the file. If
-	// there is no space for the zeros, there may be for the record alone.
+	// synced: the next write replaces whatever part of it reached the file.
 	err := l.opt.Room.Retry(func() error {
 		_, err := w.seg.file.WriteAt(l.buf, w.off)
-		if diskio.IsFull(err) && int64(len(l.buf)) > n {
-			l.buf, size = l.buf[:n], end
-			if info, err := w.seg.file.Stat(); err == nil {
-				size = max(end, info.Size()) // the failed write may have extended the file
-			}
-			_, err = w.seg.file.WriteAt(l.buf, w.off)
-		}
 		return err
 	})
+	end := w.off + int64(len(l.buf))
+	if err == nil && end > w.seg.size.Load() {
+		err = l.writeZeros(end)
+	}
 	if err != nil {
 		return l.fail(err)
 	}
-	w.seg.size.Store(size)
 	w.off = end
 	w.seq++
 	l.limitBuffer()
 	return nil
+}
+
+// writeZeros extends the current segment, which ends at the given offset, with zeros. It
+// is not an error if the disk has no space for them.
+func (l *Log) writeZeros(end int64) error {
+	n, err := l.w.seg.file.WriteAt(zeros[:min(aheadBytes, max(0, l.opt.SegmentBytes-end))], end)
+	size := end + int64(n)
+	if diskio.IsFull(err) {
+		if info, err := l.w.seg.file.Stat(); err == nil {
+			size = max(end, info.Size()) // the failed write may have extended the file
+		}
+		err = nil
+	}
+	l.w.seg.size.Store(size)
+	return err
 }
 
 func (l *Log) limitBuffer() {
