@@ -62,7 +62,8 @@ type Node struct {
 	pending atomic.Int64     // approximate size of all commands in calls of Propose, in bytes
 	reading map[uint64]*read // by token; owned by the event loop
 
-	proposals proposalPool
+	proposals  proposalPool
+	spareReads sync.Pool // finished reads, for reuse
 
 	live    live
 	sources []*source

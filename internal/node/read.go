@@ -27,13 +27,19 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if n.live.view.Load().CutOff {
 		return 0, errCutOff
 	}
-	r := &read{done: make(chan struct{}, 1)}
+	r, ok := n.spareReads.Get().(*read)
+	if !ok {
+		r = &read{done: make(chan struct{}, 1)}
+	}
 	if !n.in.put(func(in *inputs) { in.reads = append(in.reads, r) }) {
 		return 0, n.stoppedErr()
 	}
 	select {
 	case <-r.done:
-		return r.index, r.err
+		index, err := r.index, r.err
+		*r = read{done: r.done}
+		n.spareReads.Put(r)
+		return index, err
 	case <-n.done: // a stalled disk blocks the event loop, which should have finished r
 		return 0, n.stoppedErr()
 	case <-ctx.Done():

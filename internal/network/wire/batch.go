@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -69,13 +70,13 @@ func AppendBatch(dst []byte, b *Batch) ([]byte, error) {
 			return dst, fmt.Errorf("encode raft message: %w", err)
 		}
 	}
-	var body []byte
 	for _, f := range b.Forwards {
-		body = binary.LittleEndian.AppendUint64(body[:0], f.Term)
-		body = AppendGroup(body, f.First, f.Cmds)
 		dst = append(dst, itemForward)
-		dst = binary.AppendUvarint(dst, uint64(len(body)))
-		dst = append(dst, body...)
+		start := len(dst)
+		dst = binary.LittleEndian.AppendUint64(dst, f.Term)
+		dst = AppendGroup(dst, f.First, f.Cmds)
+		var length [binary.MaxVarintLen64]byte
+		dst = slices.Insert(dst, start, binary.AppendUvarint(length[:0], uint64(len(dst)-start))...)
 	}
 	for _, r := range b.Rejects {
 		dst = append(dst, itemReject)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/kv"
@@ -82,8 +83,12 @@ func ruleOf(method string, req any) rule {
 	return rule{unlisted, sinceJoin}
 }
 
-// admitUnary checks the permission of the caller and the quota of the store.
+// admitUnary checks that there is a leader if the client requires one, the permission of
+// the caller, and the quota of the store.
 func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if !s.hasLeader() && requiresLeader(ctx) {
+		return nil, rpctypes.ErrGRPCNoLeader
+	}
 	if err := s.admit(ctx, info.FullMethod, req); err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.A
 			return s.toGRPC(err)
 		}
 	}
-	if s.cfg.Store.Migration().Incomplete() { // the read index may have brought its start
+	if s.cfg.Store.Migration().Incomplete() { // a migration may have begun while this request waited
 		return kv.ErrMigrationIncomplete
 	}
 	c, err := s.caller(ctx)

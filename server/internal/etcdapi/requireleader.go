@@ -20,19 +20,10 @@ func requiresLeader(ctx context.Context) bool {
 
 func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 
-// requireLeaderUnary returns an error if the client requires a leader and this
-// member knows none.
-func (s *Server) requireLeaderUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if requiresLeader(ctx) && !s.hasLeader() {
-		return nil, rpctypes.ErrGRPCNoLeader
-	}
-	return next(ctx, req)
-}
-
-// requireLeaderStream is like requireLeaderUnary, and also ends the stream when the
-// leader is lost later. A member that was just started first waits for a leader: etcd's
-// client ends a watch on a "no leader" error, and Kubernetes would then list all objects
-// again.
+// requireLeaderStream returns an error if the client requires a leader and this member
+// knows none. It also ends the stream when the leader is lost later. A member that was just
+// started first waits for a leader: etcd's client ends a watch on a "no leader" error, and
+// Kubernetes would then list all objects again.
 func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !requiresLeader(stream.Context()) {
 		return next(srv, stream)
