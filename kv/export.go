@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
@@ -37,7 +36,7 @@ func (e *Export) Close() error { return errors.Join(e.file.Close(), os.RemoveAll
 // remove it.
 func (s *Store) MkdirTemp() (string, error) {
 	parent := s.opt.TempDir
-	if parent == "" && s.opt.FS == vfs.Default {
+	if parent == "" && s.opt.FS == osFS {
 		parent = s.dir
 	}
 	return os.MkdirTemp(parent, backupPrefix+"tmp")

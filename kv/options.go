@@ -41,8 +41,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.FS == nil {
-		o.FS = vfs.Default
+	if o.FS == nil || o.FS == vfs.Default {
+		o.FS = osFS
 	}
 	if o.CacheBytes <= 0 {
 		o.CacheBytes = 128 << 20

@@ -44,7 +44,7 @@ func (osFS) List(name string) ([]string, error) {
 }
 
 func open(name string, flag int) (File, error) {
-	f, err := os.OpenFile(name, flag, 0o666)
+	f, err := openFile(name, flag)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+func openFile(name string, flag int) (*os.File, error) { return os.OpenFile(name, flag, 0o666) }
+
 func openDir(name string) (File, error) { return open(name, os.O_RDONLY) }
 
 // lockFile locks the file until the process ends. It uses fcntl and not flock, because the two

@@ -5,9 +5,38 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"golang.org/x/sys/windows"
 )
+
+// openFile opens a file that can be renamed and removed while it is open, as the Raft log
+// requires. [os.Root] opens files with FILE_SHARE_DELETE, and [os.OpenFile] does not.
+func openFile(name string, flag int) (*os.File, error) {
+	dir, err := os.OpenRoot(filepath.Dir(name))
+	if err != nil {
+		return nil, err
+	}
+	defer dir.Close()
+	f, err := dir.OpenFile(filepath.Base(name), flag, 0o666)
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		e.Path = name
+	}
+	return f, err
+}
+
+// Sync implements [File]. Windows refuses to sync a file that is open only for reading,
+// so Sync opens such a file again for writing.
+func (f osFile) Sync() error {
+	if err := f.File.Sync(); !errors.Is(err, windows.ERROR_ACCESS_DENIED) {
+		return err
+	}
+	writable, err := openFile(f.Name(), os.O_RDWR)
+	if err != nil {
+		return err
+	}
+	return errors.Join(writable.Sync(), writable.Close())
+}
 
 // directory is an open directory. Windows can't sync directories; NTFS has a journal for names.
 type directory struct{ osFile }
