@@ -16,6 +16,9 @@ import (
 func (s *Server) startBackground() {
 	s.leases.Start()
 	s.group.Go(s.awaitReady)
+	if s.cfg.Auth.RootPassword != "" {
+		s.group.Go(func() { s.api.EnableAuth(s.background, s.log) })
+	}
 	s.group.Go(func() { s.migrator.Run(s.background) })
 	var alarms []*pb.AlarmMember
 	s.group.Go(func() { s.every(time.Second, func() { alarms = s.logAlarms(alarms) }) })

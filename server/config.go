@@ -101,6 +101,10 @@ type Auth struct {
 	TokenTTL time.Duration
 	// BcryptCost is the cost of hashing a password, from 4 to 31. Default: 10.
 	BcryptCost int
+	// RootPassword, if not empty, makes the member enable authentication when it starts,
+	// with this password for the user root. The etcd API serves no request before that.
+	// If authentication is enabled already, the password of root is not changed.
+	RootPassword string
 }
 
 // options returns the configuration for the etcd API. If certNames is set, the
@@ -116,7 +120,12 @@ func (a Auth) options(certNames bool) (etcdapi.Authentication, error) {
 	if a.TokenTTL < 0 {
 		return etcdapi.Authentication{}, fmt.Errorf("%w: --auth-token-ttl %v: want a positive time", muster.ErrConfig, a.TokenTTL)
 	}
-	return etcdapi.Authentication{Tokens: etcdapi.NewTokens(a.TokenTTL), JWT: jwt, BcryptCost: a.BcryptCost, ClientCertAuth: certNames}, nil
+	if len(a.RootPassword) > 72 { // the limit of bcrypt
+		return etcdapi.Authentication{}, fmt.Errorf("%w: the password of root is longer than 72 bytes", muster.ErrConfig)
+	}
+	return etcdapi.Authentication{
+		Tokens: etcdapi.NewTokens(a.TokenTTL), JWT: jwt, BcryptCost: a.BcryptCost, ClientCertAuth: certNames, RootPassword: a.RootPassword,
+	}, nil
 }
 
 // Limits bounds the size of requests and of the store.

@@ -24,6 +24,9 @@ type Authentication struct {
 	// ClientCertAuth accepts the common name of a verified client certificate as
 	// the user name, if the client sends no token.
 	ClientCertAuth bool
+	// RootPassword, if not empty, makes requests wait until authentication is enabled.
+	// The caller of New must then call [Server.EnableAuth].
+	RootPassword string
 }
 
 // caller returns the user who sent the request of ctx. It returns the zero Caller
@@ -129,6 +132,11 @@ func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {
 // The errors are etcd's.
 func (s *Server) AdmitHTTP(r *http.Request) error {
 	ctx := r.Context()
+	if !s.cfg.Node.Status().ClusterID.IsZero() { // a founding can be abandoned before there are users
+		if err := s.awaitAuth(ctx); err != nil {
+			return err
+		}
+	}
 	auth, err := s.latestAuth(ctx)
 	if err != nil || !auth.Enabled() {
 		return err

@@ -109,6 +109,9 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 // has not caught up far enough to check that, or if a migration has not copied the
 // data yet.
 func (s *Server) admit(ctx context.Context, method string, req any) error {
+	if err := s.awaitAuth(ctx); err != nil {
+		return err
+	}
 	rule := ruleOf(method, req)
 	if err := s.catchUp(ctx, rule.freshness); err != nil {
 		return s.toGRPC(err)

@@ -124,6 +124,7 @@ type Server struct {
 	secret       string // identifies requests that the process sends to itself; see OnBehalf
 	startedEmpty bool   // the node had no state of a cluster when the Server was created
 	caughtUp     atomic.Bool
+	authEnabled  chan struct{} // closed by EnableAuth
 	passwords    *passwordLimit
 	ledStreams   ledStreams
 	lastEvents   atomic.Pointer[encodedEvents] // sent last on any watch stream
@@ -147,7 +148,7 @@ func New(cfg Config) *Server {
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
 	return &Server{
 		cfg: cfg, secret: rand.Text(), startedEmpty: isEmpty(cfg.Node.Status()),
-		passwords: newPasswordLimit(), ending: make(chan struct{}),
+		passwords: newPasswordLimit(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
 	}

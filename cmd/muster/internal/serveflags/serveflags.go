@@ -238,6 +238,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	return cfg, err
 }
 
+// SetRootPassword sets [server.Auth.RootPassword], which has no flag.
+func (f *Flags) SetRootPassword(password string) { f.server.Auth.RootPassword = password }
+
 // Defaults replaces an empty name by the host name, and an empty dataDir by NAME.muster.
 func Defaults(name, dataDir string) (string, string, error) {
 	if name == "" {

@@ -1,0 +1,76 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/kv"
+)
+
+// rootName is the name of both the administrator and the administrator's role.
+const rootName = "root"
+
+var errAuthPending = status.Error(codes.Unavailable, "muster: this member has not enabled authentication yet; `muster why` shows what it waits for")
+
+// EnableAuth enables authentication with [Authentication.RootPassword], unless it is
+// enabled already. It retries until it succeeds or ctx ends. It must be called only once,
+// but several members may call it at the same time.
+func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
+	for s.cfg.Ready(ctx) == nil {
+		err := s.tryEnableAuth(ctx)
+		if auth := s.cfg.Store.Auth(); auth.Enabled() { // perhaps by another member
+			close(s.authEnabled)
+			if errors.Is(s.checkPassword(ctx, auth, rootName, s.cfg.Auth.RootPassword), kv.ErrAuthFailed) {
+				log.Warn("the configured root password has no effect, because authentication is already enabled with another one; change it with `etcdctl user passwd root`")
+			}
+			return
+		}
+		log.Warn("can't enable authentication yet; clients are refused", "err", err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// tryEnableAuth creates the user root and enables authentication. Its requests have no
+// user, so they fail without effect if authentication is enabled already.
+func (s *Server) tryEnableAuth(ctx context.Context) error {
+	service, password := &authService{Server: s}, s.cfg.Auth.RootPassword
+	_, err := service.UserAdd(ctx, &pb.AuthUserAddRequest{Name: rootName, Password: password})
+	if errors.Is(err, kv.ErrUserAlreadyExist) {
+		_, err = service.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: rootName, Password: password})
+	}
+	if err != nil {
+		return err
+	}
+	if _, err := service.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: rootName, Role: rootName}); err != nil {
+		return err
+	}
+	_, err = service.AuthEnable(ctx, &pb.AuthEnableRequest{})
+	return err
+}
+
+// awaitAuth waits until EnableAuth has succeeded, if a root password is configured.
+// Otherwise a client could use a new cluster without a password.
+func (s *Server) awaitAuth(ctx context.Context) error {
+	if s.cfg.Auth.RootPassword == "" || s.cfg.Store.Auth().Enabled() {
+		return nil
+	}
+	ctx, cancel := s.withRequestTimeout(ctx)
+	defer cancel()
+	select {
+	case <-s.authEnabled:
+		return nil
+	case <-s.ending:
+	case <-ctx.Done():
+	}
+	return errAuthPending
+}
