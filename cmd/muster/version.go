@@ -1,16 +1,70 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 	"runtime"
+	"runtime/debug"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server"
 )
+
+// A release sets the commit and its date with the linker flag -X.
+var buildCommit, buildDate string
+
+// build describes how this program was built. Unknown fields are empty.
+type build struct {
+	Module   string `json:"module,omitempty"` // the version of the Go module
+	Commit   string `json:"commit,omitempty"` // ends in -dirty if there were uncommitted changes
+	Date     string `json:"date,omitempty"`   // of the commit, in RFC 3339 format
+	Go       string `json:"go,omitempty"`
+	Platform string `json:"platform,omitempty"`
+}
+
+func currentBuild() build {
+	var b build
+	if info, ok := debug.ReadBuildInfo(); ok {
+		b = parseBuildInfo(info)
+	}
+	b.Commit, b.Date = cmp.Or(buildCommit, b.Commit), cmp.Or(buildDate, b.Date)
+	b.Go, b.Platform = runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH
+	return b
+}
+
+// parseBuildInfo returns what the go command has recorded about the source. After `go
+// install`, that is only the module's version: a tag, or a pseudo-version that contains
+// the date and the commit.
+func parseBuildInfo(info *debug.BuildInfo) build {
+	var b build
+	if info.Main.Version != "(devel)" {
+		b.Module = info.Main.Version
+	}
+	if m := regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})$`).FindStringSubmatch(b.Module); m != nil {
+		if date, err := time.Parse("20060102150405", m[1]); err == nil {
+			b.Commit, b.Date = m[2], date.Format(time.RFC3339)
+		}
+	}
+	var suffix string
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			b.Commit = s.Value
+		case s.Key == "vcs.time":
+			b.Date = s.Value
+		case s.Key == "vcs.modified" && s.Value == "true":
+			suffix = "-dirty"
+		}
+	}
+	b.Commit += suffix
+	return b
+}
 
 func (a *app) versionCommand() *cobra.Command {
 	var cmd *cobra.Command
@@ -19,17 +73,25 @@ func (a *app) versionCommand() *cobra.Command {
 		Short: "Show the version of this program, or with --endpoint the version of a member",
 		Args:  noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		v := server.Versions{Muster: muster.Version}
-		v.Server = server.EtcdVersion
-		platform := fmt.Sprintf("%s %s/%s\n", runtime.Version(), runtime.GOOS, runtime.GOARCH)
-		if cmd.Flags().Changed("endpoint") {
-			platform = ""
-			if err := s.Get(ctx, "/version", &v); err != nil {
-				return err
-			}
+		var v struct {
+			server.Versions
+			build
+		}
+		v.Muster, v.Server = muster.Version, server.EtcdVersion
+		if !cmd.Flags().Changed("endpoint") {
+			v.build = currentBuild()
+		} else if err := s.Get(ctx, "/version", &v.Versions); err != nil {
+			return err
 		}
 		return s.print(v, func(w io.Writer) {
-			fmt.Fprintf(w, "muster %s\netcd API %s\n%s", v.Muster, v.Server, platform)
+			for _, line := range [][2]string{
+				{"muster", v.Muster}, {"etcd API", v.Server}, {v.Go, v.Platform},
+				{"commit", v.Commit}, {"date", v.Date}, {"module", v.Module},
+			} {
+				if line[1] != "" {
+					fmt.Fprintln(w, line[0], line[1])
+				}
+			}
 		})
 	})
 	return cmd
