@@ -16,7 +16,9 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/grpclog"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
+	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 )
 
@@ -26,7 +28,7 @@ func main() {
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
 	a := &app{in: os.Stdin, out: os.Stdout, err: os.Stderr, env: config.Environment(os.Environ()), exit: os.Exit}
-	os.Exit(int(a.run(os.Args[1:])))
+	os.Exit(int(a.runAs(os.Args[0], os.Args[1:])))
 }
 
 // app is the program. Tests replace its input, output and environment.
@@ -79,22 +81,27 @@ find each other, form a cluster, and replace members that fail.
   muster serve --single             start a cluster of one member; others can join it
   muster serve --seeds a:2380,b:2380,c:2380
                                     start one of three members that form a cluster`,
+		Version:       muster.Version,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.SetFlagErrorFunc(suggestFlag)
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
+	serve, restore := a.serveCommand(), a.restoreCommand()
+	if container.Inside(a.env) {
+		a.adaptToImage(serve, restore)
+	}
 	for _, group := range []struct {
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Run members:", []*cobra.Command{a.demoCommand(), a.serveCommand(), a.serveEtcdCommand()}},
+		{"Run members:", []*cobra.Command{a.demoCommand(), serve, a.serveEtcdCommand()}},
 		{"Read and write keys:", []*cobra.Command{a.delCommand(), a.getCommand(), a.putCommand()}},
-		{"Inspect the cluster:", []*cobra.Command{a.membersCommand(), a.planCommand(), a.statusCommand(), a.versionCommand(), a.whyCommand()}},
+		{"Inspect the cluster:", []*cobra.Command{a.healthcheckCommand(), a.membersCommand(), a.planCommand(), a.statusCommand(), a.versionCommand(), a.whyCommand()}},
 		{"Change the cluster:", []*cobra.Command{
 			a.leaveCommand(), a.pauseCommand(), a.policyCommand(), a.promoteCommand(), a.removeCommand(), a.resumeCommand(), a.transferCommand(),
 		}},
-		{"Backup, recovery and migration:", []*cobra.Command{a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), a.restoreCommand(), a.snapshotCommand()}},
+		{"Backup, recovery and migration:", []*cobra.Command{a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, c := range group.commands {
@@ -102,7 +109,7 @@ find each other, form a cluster, and replace members that fail.
 			root.AddCommand(c)
 		}
 	}
-	root.AddCommand(exitCodesTopic())
+	root.AddCommand(exitCodesTopic(), manCommand())
 	return root
 }
 

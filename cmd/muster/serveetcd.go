@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
+	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
@@ -38,7 +40,17 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 			flags := serveflags.New(set)
-			result, err := etcdflags.Parse(args, a.env, set)
+			settings, err := container.EtcdSettings(a.env, container.Mounted)
+			if err != nil {
+				return exit.Usagef("%w", err)
+			}
+			if settings.WorkDir != "" {
+				if err := os.Chdir(settings.WorkDir); err != nil {
+					return err
+				}
+			}
+			flags.SetRootPassword(settings.RootPassword)
+			result, err := etcdflags.Parse(args, settings.Env, set)
 			switch {
 			case errors.Is(err, etcdflags.ErrHelp):
 				return etcdflags.PrintHelp(a.out)
@@ -52,14 +64,14 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 			if err != nil {
 				return exit.Usagef("%w", err)
 			}
-			warnings = append(warnings, result.Notes...)
+			warnings = slices.Concat(warnings, settings.Notes, result.Notes)
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}
 			if err = a.serve(cmd.Context(), flags, warnings); result.JoinsNobody && errors.Is(err, muster.ErrNoWay) {
 				return exit.Usagef("%w", etcdflags.ErrNobodyToJoin)
 			}
-			return err
+			return a.explainVolume(err)
 		},
 	}
 }

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/muster/internal/config"
+	"github.com/musterhq/muster/cmd/muster/internal/container"
+	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
+	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/server"
+)
+
+func (a *app) healthcheckCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "healthcheck",
+		Short: "Check whether the member in this container is ready for clients",
+		Long: `Check whether the member in this container is ready for clients. The exit code is 0 if
+it is ready, and 1 otherwise.
+
+The command finds the member's process, and takes the address and the certificates from
+the flags, variables and configuration file of that process. If it finds no process, it
+uses its own environment variables.`,
+		Args: noArgs,
+	}
+	timeout := cmd.Flags().Duration("timeout", 4*time.Second, "how long to wait for a response")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ctx, cancel := context.WithTimeout(cmd.Context(), *timeout)
+		defer cancel()
+		members := container.FindMembers()
+		if len(members) == 0 {
+			args, _ := container.Command("entrypoint", nil, a.env)
+			members = []container.Member{{Args: args[1:], Env: a.env, Dir: "."}}
+		}
+		for _, m := range members {
+			cfg, err := memberConfig(m)
+			if err != nil {
+				return fmt.Errorf("read the configuration of the member: %w", err)
+			}
+			if err := checkReady(ctx, cfg); err != nil {
+				return err
+			}
+		}
+		fmt.Fprintln(a.out, "ready")
+		return nil
+	}
+	return cmd
+}
+
+// memberConfig returns the configuration of a running member. It changes to the member's
+// working directory, because file names may be relative.
+func memberConfig(m container.Member) (server.Config, error) {
+	if err := os.Chdir(m.Dir); err != nil {
+		return server.Config{}, err
+	}
+	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
+	flags := serveflags.New(set)
+	if i := slices.Index(m.Args, "--etcd-flags"); i >= 0 {
+		settings, err := container.EtcdSettings(m.Env, container.Mounted)
+		if err != nil {
+			return server.Config{}, err
+		}
+		if _, err := etcdflags.Parse(slices.Concat(m.Args[:i], m.Args[i+1:]), settings.Env, set); err != nil {
+			return server.Config{}, err
+		}
+	} else if err := set.Parse(m.Args); err != nil {
+		return server.Config{}, err
+	}
+	if _, err := config.Load(set, m.Env); err != nil {
+		return server.Config{}, err
+	}
+	return flags.ServerConfig(nil)
+}
+
+// healthAddress returns an address at which a member serves /readyz. It prefers an address
+// without TLS, which needs no client certificate.
+func healthAddress(cfg server.Config) (network, addr string, secure bool) {
+	for _, listen := range address.List(cfg.Listen + "," + cfg.ListenMetrics) {
+		scheme, rest, ok := strings.Cut(listen, "://")
+		if scheme = strings.ToLower(scheme); !ok {
+			scheme, rest = "", listen
+		}
+		network, addr = "tcp", strings.TrimSuffix(rest, "/")
+		if scheme == "unix" || scheme == "unixs" {
+			network = "unix"
+		}
+		if secure = scheme != "http" && scheme != "unix" && (cfg.TLS.CertFile != "" || cfg.TLS.Auto); !secure {
+			break
+		}
+	}
+	return network, addr, secure
+}
+
+// checkReady returns an error unless the local member with this configuration is ready.
+func checkReady(ctx context.Context, cfg server.Config) error {
+	network, addr, secure := healthAddress(cfg)
+	transport := &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, addr) // 0.0.0.0 means this machine
+		},
+		// The certificate need not name the local address, and the request has no secret.
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+	}
+	url := "http://localhost/readyz"
+	if secure {
+		url = "https://localhost/readyz"
+	}
+	needsCert := secure && cfg.TLS.ClientAuth
+	if c := cfg.TLS; needsCert && c.CertFile != "" {
+		pair, err := certs.ReadKeyPair(cmp.Or(c.ClientCertFile, c.CertFile), cmp.Or(c.ClientKeyFile, c.KeyFile))
+		if err != nil {
+			return err
+		}
+		transport.TLSClientConfig.Certificates = []tls.Certificate{pair}
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	if hosts := cfg.HTTP.HostWhitelist; len(hosts) > 0 && hosts[0] != "*" {
+		req.Host = hosts[0]
+	}
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		err = fmt.Errorf("no response from %s: %w", addr, err)
+		if needsCert {
+			return exit.WithHint(err, "If the member does not accept its own certificate from a client, give it a metrics address\nwithout TLS: MUSTER_LISTEN_METRICS=http://127.0.0.1:2381.")
+		}
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		reason, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
+		return errors.Join(fmt.Errorf("the member at %s is not ready:\n%s", addr, reason), err)
+	}
+	return nil
+}

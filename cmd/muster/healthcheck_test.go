@@ -1,0 +1,45 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/cmd/muster/internal/container"
+	"github.com/musterhq/muster/internal/testkit/testcert"
+)
+
+func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
+	ca := testcert.New(t, "ca")
+	own, foreign := ca.Issue("own", -time.Hour, time.Hour), testcert.New(t, "other").Issue("own", -time.Hour, time.Hour)
+	mutualTLS := func(p testcert.Pair) []string {
+		return []string{"--single", "--tls-cert", p.Cert, "--tls-key", p.Key, "--tls-ca", ca.File, "--tls-client-auth"}
+	}
+	for name, tt := range map[string]struct {
+		args []string
+		err  string
+	}{
+		"allowed hosts":       {args: []string{"--single", "--host-whitelist", "db.example"}},
+		"self-signed":         {args: []string{"--single", "--auto-tls"}},
+		"client certificates": {args: mutualTLS(own)},
+		"metrics address":     {args: append(mutualTLS(foreign), "--listen-metrics", "http://"+nobody(t))},
+		"no cluster":          {args: []string{"--join-only", "--seeds", nobody(t)}, err: "not a member of a cluster yet"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			args := slices.Concat([]string{"serve", "--data-dir", t.TempDir(), "--listen", nobody(t), "--peer-listen", nobody(t)}, tt.args)
+			start(t, args...)
+			cfg, err := memberConfig(container.Member{Args: args[1:], Dir: "."})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+				err = checkReady(t.Context(), cfg)
+				if err == nil && tt.err == "" || err != nil && tt.err != "" && strings.Contains(err.Error(), tt.err) {
+					return
+				}
+			}
+			t.Errorf("got error %v, want %q", err, tt.err)
+		})
+	}
+}
