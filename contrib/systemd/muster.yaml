@@ -1,0 +1,32 @@
+# The configuration of this member. The keys are the flags of `muster serve` without their
+# dashes: see `man muster-serve`. After a change, run `systemctl restart muster`.
+
+# A cluster of one member, for clients on this machine at 127.0.0.1:2379.
+single: true
+
+# For a cluster of three, replace the line above by the lines below BEFORE the first start.
+# A member that has started once stays in its cluster until its data directory is deleted.
+# The seeds are the same on all machines. The other addresses are this machine's.
+#
+# seeds: 192.0.2.1:2380,192.0.2.2:2380,192.0.2.3:2380
+# peer-listen: 192.0.2.1:2380
+# listen: 192.0.2.1:2379,127.0.0.1:2379
+# listen-metrics: http://192.0.2.1:2381
+
+# The name must be unique in the cluster. The default is the host name.
+# name: m1
+
+# The service sets --data-dir, which overrides this key. To use another disk, mount it at
+# /var/lib/muster.
+data-dir: /var/lib/muster/data
+
+# How long old revisions are kept. By default, they are kept until a client compacts them.
+# auto-compaction-retention: 1h
+
+# TLS for clients and between members. The user muster must be able to read the files.
+# tls-cert: /etc/muster/server.crt
+# tls-key: /etc/muster/server.key
+# tls-ca: /etc/muster/ca.crt
+# peer-tls-cert: /etc/muster/peer.crt
+# peer-tls-key: /etc/muster/peer.key
+# peer-tls-ca: /etc/muster/peer-ca.crt
