@@ -1,0 +1,200 @@
+// Command image builds muster's container image without a daemon or a base image. It
+// writes an archive for `docker load` and `podman load`. The same input always produces
+// the same archive.
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"encoding/pem"
+	"flag"
+	"io"
+	"log"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"golang.org/x/crypto/x509roots/fallback/bundle"
+)
+
+var (
+	tag      = flag.String("tag", "", "name and version of the image")
+	arch     = flag.String("arch", "amd64", "architecture of the programs")
+	commit   = flag.String("commit", "", "commit that was built")
+	epoch    = flag.Int64("time", 0, "time of the commit, in Unix seconds")
+	muster   = flag.String("muster", "", "path of the program muster")
+	etcdctl  = flag.String("etcdctl", "", "path of the program etcdctl")
+	licenses = flag.String("licenses", "", "file with the licenses of both programs")
+	output   = flag.String("o", "", "archive to write")
+)
+
+const (
+	binMuster  = "/usr/local/bin/muster"
+	binEtcdctl = "/usr/local/bin/etcdctl"
+	entrypoint = "/usr/local/bin/entrypoint"
+	home       = "/var/lib/muster"
+	uid        = 65532
+)
+
+// links maps symbolic links to their targets. muster selects a command by the name of
+// the link: see cmd/muster/internal/container.
+var links = map[string]string{
+	entrypoint:            binMuster,
+	"/usr/local/bin/etcd": binMuster,
+
+	"/opt/bitnami/etcd/bin/etcd":               binMuster,
+	"/opt/bitnami/etcd/bin/etcdctl":            binEtcdctl,
+	"/opt/bitnami/scripts/etcd/entrypoint.sh":  binMuster,
+	"/opt/bitnami/scripts/etcd/healthcheck.sh": binMuster,
+	"/opt/bitnami/scripts/etcd/run.sh":         binMuster,
+}
+
+// writable lists the directories where deployments of etcd usually mount volumes. A new
+// named volume inherits the directory's mode, so the container can run as any user.
+var writable = []string{
+	home, "/tmp", "/bitnami/etcd", "/bitnami/etcd/data", "/data", "/default.etcd",
+	"/etcd", "/etcd-data", "/etcd_data", "/var/etcd", "/var/lib/etcd",
+}
+
+func main() {
+	log.SetFlags(0)
+	flag.Parse()
+	if err := run(); err != nil {
+		log.Fatal("image: ", err)
+	}
+}
+
+func run() error {
+	ref, err := name.NewTag(*tag)
+	if err != nil {
+		return err
+	}
+	created := v1.Time{Time: time.Unix(*epoch, 0).UTC()}
+	files, err := rootFiles()
+	if err != nil {
+		return err
+	}
+	layer, err := newLayer(files, created.Time)
+	if err != nil {
+		return err
+	}
+	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
+		OS: "linux", Architecture: *arch, Created: created, RootFS: v1.RootFS{Type: "layers"}, Config: config(ref.TagStr()),
+	})
+	if err != nil {
+		return err
+	}
+	if image, err = mutate.Append(image, mutate.Addendum{Layer: layer, History: v1.History{Created: created}}); err != nil {
+		return err
+	}
+	return tarball.WriteToFile(*output, ref, image)
+}
+
+func config(version string) v1.Config {
+	return v1.Config{
+		Entrypoint:   []string{entrypoint},
+		User:         "65532:65532",
+		WorkingDir:   home,
+		Volumes:      map[string]struct{}{home: {}},
+		Env:          []string{"PATH=/usr/local/bin", "MUSTER_CONTAINER=true"},
+		ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}, "2381/tcp": {}},
+		Healthcheck: &v1.HealthConfig{
+			Test:     []string{"CMD", binMuster, "healthcheck"},
+			Interval: 5 * time.Second, Timeout: 5 * time.Second, StartPeriod: time.Minute, Retries: 3,
+		},
+		Labels: map[string]string{
+			"org.opencontainers.image.title":       "muster",
+			"org.opencontainers.image.description": "A replicated key-value store that speaks the etcd v3 API",
+			"org.opencontainers.image.source":      "https://github.com/musterhq/muster",
+			"org.opencontainers.image.licenses":    "Apache-2.0",
+			"org.opencontainers.image.version":     version,
+			"org.opencontainers.image.revision":    *commit,
+		},
+	}
+}
+
+// file is a file, link or directory of the image.
+type file struct {
+	tar.Header
+	content []byte
+}
+
+func regular(mode int64, content []byte) file {
+	return file{tar.Header{Typeflag: tar.TypeReg, Mode: mode, Size: int64(len(content))}, content}
+}
+
+// rootFiles returns the root file system of the image, by absolute path.
+func rootFiles() (map[string]file, error) {
+	files := map[string]file{
+		"/etc/passwd": regular(0o644, []byte("root:x:0:0::/:/sbin/nologin\nmuster:x:65532:65532::"+home+":/sbin/nologin\n")),
+		"/etc/group":  regular(0o644, []byte("root:x:0:\nmuster:x:65532:\n")),
+
+		"/etc/ssl/certs/ca-certificates.crt": regular(0o644, rootCertificates()),
+	}
+	for _, f := range []struct {
+		from, to string
+		mode     int64
+	}{{*muster, binMuster, 0o755}, {*etcdctl, binEtcdctl, 0o755}, {*licenses, "/usr/share/doc/muster/licenses.txt", 0o644}} {
+		content, err := os.ReadFile(f.from)
+		if err != nil {
+			return nil, err
+		}
+		files[f.to] = regular(f.mode, content)
+	}
+	for link, target := range links {
+		if path.Dir(link) == path.Dir(target) {
+			target = path.Base(target) // so that the link also works in an unpacked image
+		}
+		files[link] = file{Header: tar.Header{Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: target}}
+	}
+	for _, dir := range writable {
+		files[dir] = file{Header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o1777, Uid: uid, Gid: uid}}
+	}
+	for _, p := range slices.Collect(maps.Keys(files)) {
+		for dir := path.Dir(p); dir != "/"; dir = path.Dir(dir) {
+			if _, ok := files[dir]; !ok {
+				files[dir] = file{Header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}}
+			}
+		}
+	}
+	return files, nil
+}
+
+// rootCertificates returns, in PEM format, the certificate authorities that Mozilla trusts
+// without constraints.
+func rootCertificates() []byte {
+	var all []byte
+	for root := range bundle.Roots() {
+		if root.Constraint == nil {
+			all = append(all, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate})...)
+		}
+	}
+	return all
+}
+
+func newLayer(files map[string]file, modified time.Time) (v1.Layer, error) {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	for _, p := range slices.Sorted(maps.Keys(files)) {
+		f := files[p]
+		f.Name, f.ModTime = p[1:], modified
+		if err := w.WriteHeader(&f.Header); err != nil {
+			return nil, err
+		}
+		if _, err := w.Write(f.content); err != nil {
+			return nil, err
+		}
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(archive.Bytes())), nil }
+	return tarball.LayerFromOpener(open, tarball.WithCompressedCaching, tarball.WithCompressionLevel(6))
+}
