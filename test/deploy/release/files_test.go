@@ -1,0 +1,69 @@
+//go:build deploy && linux
+
+package release_test
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+func TestReleaseIsComplete(t *testing.T) {
+	targets := []string{"linux_amd64.tar.gz", "image_amd64.tar"}
+	files := []string{
+		"muster_" + version + "_amd64.deb", "muster-" + version + "-1.x86_64.rpm", "muster-" + version + ".tgz",
+		"muster.yaml", "compose.yaml", "compose-prometheus.yaml", "alerts.yaml", "dashboard.json", "prometheus.yaml",
+	}
+	if os.Getenv("QUICK") == "" {
+		targets = append(targets, "linux_arm64.tar.gz", "image_arm64.tar", "darwin_amd64.tar.gz", "darwin_arm64.tar.gz", "windows_amd64.zip", "windows_arm64.zip")
+		files = append(files, "muster_"+version+"_arm64.deb", "muster-"+version+"-1.aarch64.rpm")
+	}
+	for _, target := range targets {
+		name := "muster_" + version + "_" + target
+		files = append(files, name, name+".spdx.json")
+		run(t, "grep", "-q", "pkg:golang/go.etcd.io/raft", dist(t, name+".spdx.json"))
+	}
+	verified := run(t, "env", "-C", dist(t, "."), "LC_ALL=C", "sha256sum", "--check", "checksums.txt")
+	for _, name := range files {
+		contains(t, "\n"+verified, "\n"+name+": OK")
+	}
+	for _, file := range []string{dist(t, "muster.yaml"), dist(t, "compose.yaml"), repository + "/contrib/compose/compose.yaml"} {
+		run(t, "grep", "-qF", image, file)
+	}
+}
+
+const archiveName = "muster_" + version + "_linux_" + runtime.GOARCH
+
+// unpack unpacks the archive for this machine, and returns its directory.
+func unpack(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	run(t, "tar", "-C", dir, "-xf", dist(t, archiveName+".tar.gz"))
+	return filepath.Join(dir, archiveName)
+}
+
+func TestArchive(t *testing.T) {
+	dir := unpack(t)
+	contains(t, run(t, dir+"/muster", "version"), "muster "+version, "\ncommit ", "\ndate 20")
+	contains(t, run(t, "zcat", dir+"/man/muster-serve.1.gz"), `\-\-seeds`)
+	contains(t, run(t, "bash", "-ec", `. "$0"; complete -p muster`, dir+"/completions/muster.bash"), "muster")
+	run(t, "grep", "-q", "cockroachdb/pebble", dir+"/licenses.txt")
+}
+
+// The go command refuses to install a module that has replace directives or invalid file
+// names, although such a module builds in a checkout.
+func TestGoInstallFromGit(t *testing.T) {
+	t.Parallel()
+	const module = "github.com/musterhq/muster"
+	dir := t.TempDir()
+	run(t, "git", "clone", "--quiet", "--bare", "--no-tags", "--single-branch", repository, dir+"/muster.git")
+	writeFile(t, dir+"/gitconfig", "[url \"file://"+dir+"/muster.git\"]\ninsteadOf = https://"+module+"\n")
+	cache, proxy, _ := strings.Cut(run(t, "go", "env", "GOMODCACHE", "GOPROXY"), "\n")
+	// The flags are those of a release, whose dependencies are compiled already.
+	run(t, "env", "-C", dir, "GIT_CONFIG_GLOBAL="+dir+"/gitconfig", "GOBIN="+dir, "GOPRIVATE="+module,
+		"GOMODCACHE="+dir+"/modules", "GOPROXY=file://"+cache+"/cache/download,"+proxy, "CGO_ENABLED=0",
+		"go", "install", "-modcacherw", "-trimpath", "-tags=grpcnotrace", module+"/cmd/muster@latest")
+	contains(t, run(t, dir+"/muster", "version"), "muster "+version, "\ncommit "+run(t, "git", "rev-parse", "HEAD")[:12], "\ndate 20")
+}

@@ -1,0 +1,170 @@
+//go:build deploy && linux
+
+package release_test
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testkit/testcert"
+)
+
+const image = "ghcr.io/musterhq/muster:" + version
+
+// withPodman is like isolated, and also loads the image into an empty podman.
+func withPodman(t *testing.T, programs ...string) bool {
+	t.Helper()
+	if !isolated(t, append(programs, "podman", "crun", "iptables")...) {
+		return false
+	}
+	writeFile(t, "/run/containers.conf", `
+[containers]
+cgroups = "disabled"
+log_driver = "k8s-file"
+http_proxy = false
+default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
+[engine]
+runtime = "crun"
+cgroup_manager = "cgroupfs"
+events_logger = "none"
+pull_policy = "never"
+[network]
+network_backend = "netavark"
+network_config_dir = "/run/networks"
+`)
+	t.Setenv("CONTAINERS_CONF", "/run/containers.conf")
+	t.Setenv("STORAGE_DRIVER", "overlay")
+	run(t, "mount", "-t", "tmpfs", "none", "/var/lib") // podman keeps images and volumes there
+	run(t, "podman", "load", "-i", dist(t, "muster_"+version+"_image_"+runtime.GOARCH+".tar"))
+	return true
+}
+
+// podman returns a command line of podman. The arguments are separated by spaces, and
+// IMAGE stands for the image.
+func podman(args string) []string {
+	return strings.Fields("podman " + strings.ReplaceAll(args, "IMAGE", image))
+}
+
+// restricted are the flags for a container without privileges.
+const restricted = " --read-only --read-only-tmpfs=false --cap-drop=ALL --security-opt=no-new-privileges "
+
+func startContainer(t *testing.T, name, args string) {
+	t.Helper()
+	run(t, podman("run -d --name "+name+restricted+args)...)
+	logOnFailure(t, podman("logs --tail 15 "+name)...)
+}
+
+// awaitHealthy runs the image's health check until it succeeds.
+func awaitHealthy(t *testing.T, name string) {
+	t.Helper()
+	await(t, "", command(podman("healthcheck run "+name)...))
+}
+
+// Each deployment must become healthy, stop cleanly, and find its data in a new container.
+func TestImageKeepsDataInUsualDeployments(t *testing.T) {
+	if !withPodman(t) {
+		return
+	}
+	ca := testcert.New(t, "ca")
+	pair := ca.Issue("member", -time.Hour, time.Hour)
+	for from, to := range map[string]string{ca.File: "ca", pair.Cert: "cert", pair.Key: "key"} {
+		run(t, "install", "-D", "-m", "644", from, "/run/files/"+to)
+	}
+	writeFile(t, "/run/files/password", "secret\n")
+	writeFile(t, "/run/files/etcd.yaml", `listen-client-urls: https://0.0.0.0:4001
+client-transport-security: {cert-file: /files/cert, key-file: /files/key, trusted-ca-file: /files/ca}`)
+	for _, tt := range []struct{ name, volume, args, etcdctl string }{
+		{"muster", "/var/lib/muster", "IMAGE serve --single", ""},
+		{"etcd", "/etcd", "--init IMAGE etcd -name a -listen-client-urls http://0.0.0.0:4001 --data-dir /etcd", "--endpoints 127.0.0.1:4001"},
+		{"path", "/etcd-data", "IMAGE /usr/local/bin/etcd --data-dir=/etcd-data", ""},
+		{"variables", "/var/lib/etcd", "-e ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:4001 IMAGE", "--endpoints 127.0.0.1:4001"},
+		{"tls", "/default.etcd", "--entrypoint etcd IMAGE --config-file /files/etcd.yaml", "--endpoints https://127.0.0.1:4001 --cacert /files/ca --cert /files/cert --key /files/key"},
+		{"bitnami", "/bitnami/etcd", "--user 1001 -e ALLOW_NONE_AUTHENTICATION=yes IMAGE", ""},
+		{"password", "/bitnami", "--user 1001:1001 -e ETCD_ROOT_PASSWORD_FILE=/files/password IMAGE /opt/bitnami/scripts/etcd/run.sh", "--user root:secret"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			for i, step := range []struct{ request, want string }{{"put greeting hello", "OK"}, {"get greeting", "hello"}} {
+				name := fmt.Sprint(tt.name, i)
+				startContainer(t, name, fmt.Sprintf("--network none -v /run/files:/files:ro -v %s:%s %s", tt.name, tt.volume, tt.args))
+				awaitHealthy(t, name)
+				etcdctl := "exec " + name + " etcdctl " + tt.etcdctl + " "
+				await(t, "is healthy", command(podman(etcdctl+"endpoint health")...))
+				await(t, step.want, command(podman(etcdctl+step.request)...))
+				run(t, podman("stop "+name)...)
+				contains(t, run(t, podman("inspect -f exit={{.State.ExitCode}} "+name)...), "exit=0")
+			}
+		})
+	}
+}
+
+func TestImageExplainsWhyItDoesNotStart(t *testing.T) {
+	if !withPodman(t) {
+		return
+	}
+	run(t, "mkdir", "/run/owned-by-root")
+	for args, want := range map[string]string{
+		"-e ALLOW_NONE_AUTHENTICATION=no IMAGE":                   "ETCD_ROOT_PASSWORD is empty or not set",
+		"-e ETCD_ROOT_PASSWORD=p IMAGE serve --single":            "does not read ETCD_ROOT_PASSWORD",
+		"-v /run/owned-by-root:/data IMAGE etcd --data-dir /data": "runs as user 65532",
+		"IMAGE sh -c etcd": "no shell",
+	} {
+		if out, err := try(podman("run --rm --timeout 60 --network none" + restricted + args)...); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: got %v, want a failure with %q:\n%s", args, err, want, out)
+		}
+	}
+}
+
+func TestBitnamiClusterRequiresThePassword(t *testing.T) {
+	if !withPodman(t) {
+		return
+	}
+	run(t, podman("network create etcd")...)
+	names := []string{"e1", "e2", "e3"}
+	for i, name := range names {
+		startContainer(t, name, fmt.Sprintf(`--network etcd --user 1001 -v %[1]s:/bitnami/etcd -e ETCD_ROOT_PASSWORD=secret
+			-e ETCD_NAME=%[1]s -e ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380 -e ETCD_ADVERTISE_CLIENT_URLS=http://%[1]s:2379
+			-e ETCD_INITIAL_CLUSTER=e1=http://e1:2380,e2=http://e2:2380,e3=http://e3:2380 IMAGE`, name))
+		if i == 0 {
+			out, _ := try(podman("healthcheck run e1")...)
+			contains(t, out, "unhealthy")
+		}
+	}
+	for _, name := range names {
+		await(t, "ready", command(podman("exec "+name+" /opt/bitnami/scripts/etcd/healthcheck.sh")...))
+		await(t, "OK", command(podman("exec "+name+" etcdctl --user root:secret put k v")...))
+		out, _ := try(podman("exec " + name + " etcdctl --command-timeout 1m get k")...)
+		contains(t, out, "user name is empty")
+	}
+}
+
+func TestComposeFile(t *testing.T) {
+	if !withPodman(t, "podman-compose", "prometheus") {
+		return
+	}
+	// The test has no network, so it builds the image of Prometheus from the host's program.
+	run(t, "sh", "-ec", `mkdir /run/prometheus; cd /run/prometheus
+		cp "$(command -v prometheus)" server
+		for library in $(ldd server | grep -o '/[^ ]*'); do cp --parents "$library" .; done
+		tar -cf ../prometheus.tar .
+		podman import --change 'CMD ["/server","--config.file=/etc/prometheus/prometheus.yml","--storage.tsdb.path=/prometheus"]' \
+			../prometheus.tar "$(grep -o 'quay.io/.*' "$0")"`, dist(t, "compose.yaml"))
+	compose := func(args ...string) {
+		out := run(t, append([]string{"podman-compose", "-p", "test", "-f", dist(t, "compose.yaml")}, args...)...)
+		logOnFailure(t, "echo", out)
+	}
+	muster := unpack(t) + "/muster"
+	compose("up", "-d")
+	awaitHealthy(t, "test_m1_1")
+	await(t, "written", command(muster, "put", "greeting", "hello"))
+	awaitMonitored(t, 3)
+
+	run(t, podman("kill test_m3_1")...)
+	awaitMonitored(t, 2)
+
+	compose("down")
+	compose("up", "-d") // the new containers have other IP addresses
+	await(t, "hello", command(muster, "get", "greeting", "--endpoint", "127.0.0.1:2579"))
+}

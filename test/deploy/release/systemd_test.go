@@ -1,0 +1,143 @@
+//go:build deploy && linux
+
+package release_test
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+)
+
+const (
+	installDeb = "dpkg -i /dist/muster_" + version + "_" + runtime.GOARCH + ".deb"
+	// installArchive has the commands of docs/operate.md.
+	installArchive = `tar -xf /dist/` + archiveName + `.tar.gz && cd ` + archiveName + `
+		install muster /usr/local/bin/
+		useradd --system --user-group --home-dir /var/lib/muster --shell /usr/sbin/nologin muster
+		install -D -m 644 contrib/systemd/muster.yaml /etc/muster/muster.yaml
+		install -m 644 contrib/systemd/muster.service /etc/systemd/system/`
+)
+
+// machine is a container whose first process is systemd. It has a copy-on-write view of the
+// host's programs, its own /etc and /var, and the released files in /dist.
+type machine struct {
+	t   *testing.T
+	pid string
+}
+
+// boot starts a machine in an isolated test. All machines share the test's network.
+func boot(t *testing.T, name string) machine {
+	t.Helper()
+	root := "/run/" + name
+	run(t, "sh", "-ec", `mkdir "$0"; cd "$0"
+		for dir in usr var/lib/dpkg; do
+			mkdir -p $dir "$0.upper/$dir" "$0.work/$dir"
+			mount -t overlay -o "lowerdir=/$dir,upperdir=$0.upper/$dir,workdir=$0.work/$dir" none $dir
+		done
+		mount -t tmpfs -o mode=755 none usr/local
+		mkdir -p etc/systemd/system usr/local/bin var/log var/tmp
+		for dir in bin sbin lib lib64; do ln -s usr/$dir $dir; done
+		cp /usr/share/base-passwd/passwd.master etc/passwd
+		cp /usr/share/base-passwd/group.master etc/group
+		rm -f var/lib/dpkg/statoverride var/lib/dpkg/triggers/File
+		systemd-id128 new >etc/machine-id`, root)
+	nspawn := background(t, inCgroup("/sys/fs/cgroup/"+name, "systemd-nspawn", "--register=no", "--keep-unit", "--link-journal=no",
+		"--resolv-conf=off", "--directory", root, "--bind-ro", dist(t, ".")+":/dist", "--boot", "systemd.unit=sysinit.target")...)
+	m := machine{t, await(t, "", command("pgrep", "-x", "-P", fmt.Sprint(nspawn.Pid), "systemd"))}
+	m.await("active", "systemctl is-active sysinit.target")
+	logOnFailure(t, m.shell("journalctl -n 20 -u muster")...)
+	return m
+}
+
+// shell returns the command line that runs a script on the machine.
+func (m machine) shell(script string) []string {
+	return []string{"nsenter", "--all", "--target", m.pid, "/usr/bin/env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "sh", "-ec", script}
+}
+
+func (m machine) run(script string) string {
+	m.t.Helper()
+	return run(m.t, m.shell(script)...)
+}
+
+func (m machine) await(want, script string) {
+	m.t.Helper()
+	await(m.t, want, command(m.shell(script)...))
+}
+
+// awaitRestart runs a script, and waits until a new process of the service is ready.
+func (m machine) awaitRestart(script string) {
+	m.t.Helper()
+	const invocation = "systemctl show --value -p InvocationID muster"
+	before := m.run(invocation)
+	m.run(script)
+	m.await("active", `[ "$(`+invocation+`)" != `+before+` ]; systemctl is-active muster`)
+}
+
+func TestClusterFromDebianPackage(t *testing.T) { testCluster(t, installDeb) }
+
+func TestClusterFromArchive(t *testing.T) { testCluster(t, installArchive) }
+
+// testCluster installs three members with a script, configures them as the comments of the
+// configuration file say, and monitors them.
+func testCluster(t *testing.T, install string) {
+	if !isolated(t, "systemd-nspawn", "pgrep", "prometheus") {
+		return
+	}
+	var machines []machine
+	for i := 1; i <= 3; i++ {
+		m := boot(t, fmt.Sprint("m", i))
+		m.run(install)
+		m.run(fmt.Sprintf(`sed -i -e '/^single/d; /192.0.2/s/^# //; s/,127.0.0.1:2379//' \
+			-e '/listen/s/192.0.2.1/127.0.0.%d/; s/192.0.2/127.0.0/g' /etc/muster/muster.yaml
+			systemctl enable --now --no-block muster`, i))
+		if i == 1 { // it is not ready without the other founders
+			m.await("127.0.0.2", "systemctl show -p StatusText muster")
+			contains(t, m.run("systemctl show -p ActiveState muster"), "activating")
+		}
+		machines = append(machines, m)
+	}
+	for _, m := range machines {
+		m.await("active", "systemctl is-active muster")
+	}
+	machines[0].await("written", "muster put greeting hello --endpoint 127.0.0.1:2379")
+
+	background(t, "prometheus", "--config.file", dist(t, "prometheus.yaml"), "--storage.tsdb.path=/run/prometheus")
+	awaitMonitored(t, 3)
+
+	machines[2].awaitRestart("systemctl kill --kill-who=main --signal=KILL muster")
+	machines[2].await("hello", "muster get greeting --endpoint 127.0.0.3:2379")
+}
+
+func TestDebianPackageKeepsDataAndConfiguration(t *testing.T) {
+	if !isolated(t, "systemd-nspawn", "pgrep") {
+		return
+	}
+	m := boot(t, "m1")
+	m.run(installDeb)
+	contains(t, m.run("systemctl show -p ActiveState muster"), "inactive")
+	if out := m.run("systemd-analyze verify muster.service"); out != "" {
+		t.Errorf("systemd-analyze verify: %s", out)
+	}
+	m.run("systemd-analyze security --threshold=20 muster")
+	m.run("echo 'zone: edited' >>/etc/muster/muster.yaml; systemctl enable --now muster; muster healthcheck --timeout 1m")
+	contains(t, m.run("cat /proc/$(systemctl show --value -p MainPID muster)/status"),
+		"Uid:\t"+m.run("id -u muster"), "NoNewPrivs:\t1", "CapBnd:\t0000000000000000")
+	m.run("muster put greeting hello --timeout 1m; muster snapshot save /backup.db --timeout 1m")
+
+	m.run(`dpkg-deb -R /dist/*_` + runtime.GOARCH + `.deb /next
+		sed -i '/^Version/s/$/+1/' /next/DEBIAN/control
+		dpkg-deb -Znone -b /next /next.deb`)
+	m.awaitRestart("dpkg -i /next.deb")
+	m.await("hello", "muster get greeting")
+
+	m.run("dpkg --remove muster; ! pgrep -x muster")
+	m.run(installDeb + "; grep edited /etc/muster/muster.yaml; systemctl is-enabled muster; systemctl start muster")
+	m.await("hello", "muster get greeting")
+
+	contains(t, m.run("dpkg --purge muster"), "/var/lib/muster was kept")
+	if left := m.run("find /etc -name 'muster*'"); left != "" {
+		t.Errorf("the purge left %s", left)
+	}
+	m.run(installDeb + "; systemctl start muster")
+	m.await("hello", "muster get greeting")
+}
