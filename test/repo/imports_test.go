@@ -58,6 +58,7 @@ var allowed = []struct {
 	{0, "server/internal/quota", ""},
 	{1, "server/internal/middleware", "server/internal/gateway"},
 	{4, "server/internal/compaction", "cluster statemachine kv"},
+	{4, "server/internal/console", "cluster kv"},
 	{4, "server/internal/hashcheck", "cluster kv"},
 	{4, "server/internal/metrics", "cluster event kv server/internal/listener"},
 
@@ -76,7 +77,7 @@ var allowed = []struct {
 
 	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs internal/storage/diskio internal/storage/etcdsnap internal/migration/record kv"},
 	{8, "internal/migration", ". cluster statemachine internal/migration/record internal/storage/etcdsnap kv"},
-	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/migration internal/migration/record internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose server/internal/compaction server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota"},
+	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/migration internal/migration/record internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose internal/storage/fsys server/internal/compaction server/internal/console server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota"},
 	{8, "mustertest", ". cluster event statemachine internal/network/transport"},
 
 	{0, "cmd/muster/internal/systemd", ""},

@@ -147,6 +147,18 @@ func (s *Server) AdmitHTTP(r *http.Request) error {
 		}
 		return auth.MayAdminister(kv.Caller{Name: name, Revision: auth.Revision()})
 	}
+	c, err := s.caller(s.HTTPContext(r))
+	if err != nil {
+		return s.toGRPC(err)
+	}
+	return auth.MayAdminister(c)
+}
+
+// HTTPContext returns the context of an HTTP request, with the request's token and client
+// certificate attached as for a gRPC call. The caller must already have refused
+// cross-origin requests.
+func (*Server) HTTPContext(r *http.Request) context.Context {
+	ctx := r.Context()
 	if r.TLS != nil {
 		ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: credentials.TLSInfo{State: *r.TLS}})
 	}
@@ -154,9 +166,5 @@ func (s *Server) AdmitHTTP(r *http.Request) error {
 	if token := r.Header.Get("Authorization"); token != "" {
 		md.Set(rpctypes.TokenFieldNameSwagger, token)
 	}
-	c, err := s.caller(metadata.NewIncomingContext(ctx, md))
-	if err != nil {
-		return s.toGRPC(err)
-	}
-	return auth.MayAdminister(c)
+	return metadata.NewIncomingContext(ctx, md)
 }

@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"context"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/kv"
@@ -38,6 +39,16 @@ func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.A
 		return rpctypes.ErrGRPCAuthOldRevision
 	}
 	return nil
+}
+
+// ReadLocal calls read under the conditions of a serializable Range, for code that reads
+// the store directly. The function read must check the caller's permission for each key.
+// If ReadLocal returns an error, the data that was read must be discarded.
+func (s *Server) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {
+	if err := s.admit(ctx, pb.KV_Range_FullMethodName, nil); err != nil {
+		return err
+	}
+	return s.read(ctx, true, read, func(*kv.Auth) error { return nil })
 }
 
 // permissionsChanged reports whether a permission check may be out of date. checked is
