@@ -6,8 +6,10 @@
 //
 //	GET  /health /livez /readyz /version    as in etcd
 //	GET  /metrics                           for Prometheus
+//	GET  /console                           a web page that shows the cluster and its keys
 //	POST /v3/...                            the etcd v3 API as JSON, also over WebSockets
 //	GET  /v1/status                         the status of this member; with ?cluster=1 of all members
+//	GET  /v1/disk                           the disk usage of this member; with ?cluster=1 of all members
 //	GET  /v1/why                            what this member waits for; with ?cluster=1 what all members wait for
 //	GET  /v1/events                         the latest events, oldest first
 //	GET  /v1/plan                           the next membership change; with ?if= under an assumption

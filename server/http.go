@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/server/internal/console"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/middleware"
 )
@@ -138,7 +139,10 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	if !s.cfg.HTTP.NoGateway {
 		mux.HandleFunc("/v3/", s.serveGateway)
 	}
+	page := &console.Console{API: s.api, Conn: s.inProcess.Conn, Node: s.node, Store: s.store, NoKeys: s.cfg.HTTP.NoGateway}
+	page.Register(mux)
 	mux.HandleFunc("GET /v1/status", s.serveStatus)
+	mux.HandleFunc("GET /v1/disk", s.serveDisk)
 	mux.HandleFunc("GET /v1/why", s.serveWhy)
 	mux.HandleFunc("GET /v1/events", s.serveEvents)
 	mux.HandleFunc("GET /v1/plan", s.admin(s.plan))

@@ -22,9 +22,9 @@ type Access struct {
 }
 
 // NewAccess returns a handler that passes allowed requests on to next. Cross-origin
-// requests are allowed from origins, except under /v1/ and /debug/. Requests without TLS
-// must have one of hosts in their Host header. NewAccess returns an error if an origin
-// is malformed.
+// requests are allowed from origins, except under /v1/, /debug/ and /console/. Requests
+// without TLS must have one of hosts in their Host header. NewAccess returns an error if
+// an origin is malformed.
 func NewAccess(origins, hosts []string, next http.Handler) (*Access, error) {
 	a := &Access{origins: origins, hosts: hosts, next: next}
 	if slices.Contains(origins, "*") {
@@ -51,7 +51,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	origin := r.Header.Get("Origin")
-	admin := strings.HasPrefix(r.URL.Path, "/v1/") || strings.HasPrefix(r.URL.Path, "/debug/")
+	admin := strings.HasPrefix(r.URL.Path, "/v1/") || strings.HasPrefix(r.URL.Path, "/debug/") || strings.HasPrefix(r.URL.Path, "/console/")
 	protected := a.protected
 	if admin {
 		protected = http.NewCrossOriginProtection() // trusts no web site

@@ -1,0 +1,125 @@
+// Package console serves the web page at /console.
+//
+// The directory page holds the page's files, which browsers run without a build step. The
+// page gets the state of the cluster from /v1/. Its key browser sends POST requests with
+// JSON to /console/api/. These requests are private to the page and may change in any
+// release. The page can't use the JSON API under /v3/, which refuses client certificates
+// and counts all keys of a range to return the first few.
+//
+// Writes are passed to the etcd API on behalf of the user. Reads use the store directly,
+// with the permission checks of the etcd API. In JSON, keys and values are base64, and
+// 64-bit numbers are strings.
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/kv"
+)
+
+// API is the server of the etcd API. Package etcdapi documents its methods.
+type API interface {
+	HTTPContext(r *http.Request) context.Context
+	OnBehalf(ctx context.Context) context.Context
+	ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error
+	MaxMessageBytes() int
+}
+
+// Node is the member that serves the page. Package muster documents its methods.
+type Node interface {
+	Glance() cluster.Glance
+	ReadIndex(ctx context.Context) (uint64, error)
+}
+
+// Store holds the member's keys. Package kv documents its methods.
+type Store interface {
+	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
+	LastChange(key []byte, rev int64) (*mvccpb.KeyValue, error)
+	Revision() (current, compacted int64)
+}
+
+// Console serves the page and its requests. It has no state and starts no goroutine.
+type Console struct {
+	API    API
+	Conn   grpc.ClientConnInterface // connects to API
+	Node   Node
+	Store  Store
+	NoKeys bool // turns the key browser off
+}
+
+// Register adds the console's routes to mux. Cross-origin requests must be refused
+// before they reach mux, because browsers attach client certificates to them.
+func (c *Console) Register(mux *http.ServeMux) {
+	mux.HandleFunc("GET /console", servePage)
+	mux.HandleFunc("GET /console/{$}", redirectToPage)
+	mux.HandleFunc("GET /console/{file}", servePage)
+	mux.Handle("POST /console/api/sign-in", handle(c, c.signIn))
+	mux.Handle("POST /console/api/session", handle(c, c.session))
+	mux.Handle("POST /console/api/list", handle(c, c.list))
+	mux.Handle("POST /console/api/get", handle(c, c.get))
+	mux.Handle("POST /console/api/history", handle(c, c.history))
+	mux.Handle("POST /console/api/lease", handle(c, c.lease))
+	mux.Handle("POST /console/api/write", handle(c, c.write))
+}
+
+var errNoKeys = status.Error(codes.PermissionDenied, "the key browser is off, because this member runs with --enable-grpc-gateway=false")
+
+// handle returns a handler that decodes a request, calls f, and sends f's result as JSON.
+func handle[Req, Resp any](c *Console, f func(context.Context, Req) (Resp, error)) http.HandlerFunc {
+	call := func(w http.ResponseWriter, r *http.Request) (any, error) {
+		if c.NoKeys {
+			return nil, errNoKeys
+		}
+		var req Req
+		body := http.MaxBytesReader(w, r.Body, 2*int64(c.API.MaxMessageBytes())) // base64 adds a third
+		if err := json.NewDecoder(body).Decode(&req); err != nil {
+			if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
+				return nil, rpctypes.ErrGRPCRequestTooLarge
+			}
+			return nil, status.Errorf(codes.InvalidArgument, "invalid request: %v", err)
+		}
+		return f(c.API.HTTPContext(r), req)
+	}
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cache-Control", "no-store")
+		resp, err := call(w, r)
+		if err != nil {
+			w.WriteHeader(httpStatus(err))
+			resp = map[string]string{"error": status.Convert(err).Message()}
+		}
+		_ = json.NewEncoder(w).Encode(resp) // it fails when the client has disconnected
+	}
+}
+
+// httpStatus returns the status code for an error of the etcd API. A code below 500 means
+// that the request changed nothing. The page asks the user to sign in after 401.
+func httpStatus(err error) int {
+	if errors.Is(err, kv.ErrUserEmpty) || errors.Is(err, kv.ErrAuthOldRevision) {
+		return http.StatusUnauthorized
+	}
+	switch status.Code(err) {
+	case codes.Unauthenticated:
+		return http.StatusUnauthorized
+	case codes.PermissionDenied:
+		return http.StatusForbidden
+	case codes.Aborted:
+		return http.StatusConflict
+	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition, codes.ResourceExhausted:
+		return http.StatusBadRequest
+	default:
+		return http.StatusServiceUnavailable
+	}
+}

@@ -1,0 +1,130 @@
+package console
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+const (
+	// A page of a list ends after pageEntries entries, or when its keys have pageBytes bytes.
+	pageEntries = 100
+	pageBytes   = 1 << 20
+
+	// noEnd is etcd's range_end for a range without an upper end.
+	noEnd = "\x00"
+)
+
+type listRequest struct {
+	Prefix []byte `json:"prefix"`
+	From   []byte `json:"from"` // Next of the previous page
+	Flat   bool   `json:"flat"` // list all keys instead of grouping them into folders
+}
+
+type listResponse struct {
+	Entries []entry `json:"entries"`
+	Next    []byte  `json:"next"` // the first key of the next page; nil on the last page
+	Stale   bool    `json:"stale"`
+}
+
+// entry is a key or a folder. A folder stands for all keys that are equal up to the first
+// slash after the requested prefix.
+type entry struct {
+	Key    []byte `json:"key"`
+	Folder bool   `json:"folder"`
+}
+
+// list returns one page of the keys that have a prefix and that the user may read.
+func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error) {
+	var resp listResponse
+	stale, err := c.read(ctx, func(u user) (err error) {
+		resp, err = c.listPage(ctx, u, r)
+		return err
+	})
+	resp.Stale = stale
+	return resp, err
+}
+
+// listPage seeks once for each entry, so its cost does not depend on how many keys a
+// folder has.
+func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResponse, error) {
+	resp, size := listResponse{Entries: []entry{}}, 0
+	rest := span{r.Prefix, prefixEnd(r.Prefix)}.intersect(span{From: r.From})
+	for readable := u.spans(authpb.Permission_READ); len(readable) > 0; {
+		key, err := c.firstKey(ctx, rest.intersect(readable[0]))
+		if err != nil {
+			return resp, err
+		}
+		if key == nil {
+			readable = readable[1:]
+			continue
+		}
+		if err := u.auth.MayRead(u.caller, key, nil); err != nil {
+			return resp, err
+		}
+		if len(resp.Entries) == pageEntries || size >= pageBytes {
+			resp.Next = key
+			break
+		}
+		e := entry{Key: key}
+		rest.From = successor(key)
+		if i := bytes.IndexByte(key[len(r.Prefix):], '/'); i >= 0 && !r.Flat {
+			e = entry{Key: key[:len(r.Prefix)+i+1], Folder: true}
+			rest.From = prefixEnd(e.Key)
+		}
+		resp.Entries = append(resp.Entries, e)
+		size += len(e.Key)
+	}
+	return resp, nil
+}
+
+// errStop ends a RangeStream early.
+var errStop = errors.New("stop the stream")
+
+// firstKey returns the first key in s, or nil. It stops a stream after the first part,
+// because a Range with a limit would go on to count all keys in s.
+func (c *Console) firstKey(ctx context.Context, s span) (key []byte, err error) {
+	r := &pb.RangeRequest{Key: s.From, RangeEnd: s.To, KeysOnly: true}
+	if s.To == nil {
+		r.RangeEnd = []byte(noEnd)
+	}
+	err = c.Store.RangeStream(ctx, r, 1, func(part *pb.RangeResponse) error {
+		if len(part.Kvs) > 0 {
+			key = part.Kvs[0].Key
+		}
+		return errStop
+	})
+	if errors.Is(err, errStop) {
+		err = nil
+	}
+	return key, err
+}
+
+// intersect returns the span of the keys that are in both s and t.
+func (s span) intersect(t span) span {
+	if bytes.Compare(t.From, s.From) > 0 {
+		s.From = t.From
+	}
+	if s.To == nil || t.To != nil && bytes.Compare(t.To, s.To) < 0 {
+		s.To = t.To
+	}
+	return s
+}
+
+// successor returns the smallest key that is greater than key.
+func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
+
+// prefixEnd returns the smallest key that is greater than all keys with the prefix, or nil
+// if there is no such key.
+func prefixEnd(prefix []byte) []byte {
+	for i, b := range slices.Backward(prefix) {
+		if b < 0xff {
+			return append(prefix[:i:i], b+1)
+		}
+	}
+	return nil
+}

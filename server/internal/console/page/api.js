@@ -1,0 +1,129 @@
+// Sends the requests of the key browser. The Go files of package console describe the fields.
+
+/** @import { Bytes } from "./bytes.js" */
+/** @typedef {{from: Bytes, to: Bytes}} Span An empty "to" means that there is no upper end. */
+/** @typedef {{user: string, read: Span[], write: Span[]}} Session */
+/** @typedef {{key: Bytes, folder: boolean}} Entry */
+/** @typedef {{value: Bytes, size: number, revision: string, created: string, version: string, lease: string}} Version */
+
+const tokenItem = "muster-token";
+const timeoutMs = 60_000;
+
+class RequestError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/**
+ * Reports whether the token is missing or no longer valid.
+ * @param {unknown} error
+ */
+export const needsSignIn = (error) => error instanceof RequestError && error.status === 401;
+
+/**
+ * Reports whether a write failed because the key had changed.
+ * @param {unknown} error
+ */
+export const isConflict = (error) => error instanceof RequestError && error.status === 409;
+
+/**
+ * Reports whether the member or its cluster did not respond. A write may have happened.
+ * @param {unknown} error
+ */
+export const isUnavailable = (error) => error instanceof RequestError && error.status >= 500;
+
+/**
+ * @param {string} name
+ * @param {object} request
+ * @param {string[]} byteFields The response's fields that are in base64.
+ */
+async function call(name, request, byteFields = []) {
+  const token = sessionStorage.getItem(tokenItem);
+  let response, body;
+  try {
+    response = await fetch(`console/api/${name}`, {
+      method: "POST",
+      headers: { "Content-Type": "application/json", ...(token && { Authorization: token }) },
+      body: JSON.stringify(request),
+      signal: AbortSignal.timeout(timeoutMs),
+    });
+    body = await response.text();
+  } catch {
+    throw new RequestError(503, "the member does not respond");
+  }
+  if (!response.ok) {
+    const isJSON = response.headers.get("Content-Type") === "application/json";
+    throw new RequestError(response.status, isJSON ? JSON.parse(body).error : `HTTP status ${response.status}`);
+  }
+  return JSON.parse(body, (field, value) => (byteFields.includes(field) ? atob(value ?? "") : value));
+}
+
+/**
+ * Gets a token, and keeps it until the tab is closed.
+ * @param {string} name
+ * @param {string} password
+ */
+export async function signIn(name, password) {
+  sessionStorage.setItem(tokenItem, await call("sign-in", { name, password }));
+}
+
+export const signOut = () => sessionStorage.removeItem(tokenItem);
+export const hasToken = () => sessionStorage.getItem(tokenItem) !== null;
+
+/** @returns {Promise<Session>} */
+export const session = () => call("session", {}, ["from", "to"]);
+
+/**
+ * @param {Bytes} prefix
+ * @param {Bytes} from
+ * @param {boolean} flat
+ * @returns {Promise<{entries: Entry[], next: Bytes, stale: boolean}>}
+ */
+export const list = (prefix, from, flat) =>
+  call("list", { prefix: btoa(prefix), from: btoa(from), flat }, ["key", "next"]);
+
+/**
+ * @param {Bytes} key
+ * @returns {Promise<Version & {writable: boolean, stale: boolean}>}
+ */
+export const get = (key, revision = "0") => call("get", { key: btoa(key), revision }, ["value"]);
+
+/**
+ * @param {Bytes} key
+ * @returns {Promise<{versions: Version[], next: string, compacted: string}>}
+ */
+export const history = (key, revision = "0") => call("history", { key: btoa(key), revision }, ["value"]);
+
+/**
+ * @param {string} id
+ * @returns {Promise<{left: number, granted: number}>}
+ */
+export const lease = (id) => call("lease", { id });
+
+/**
+ * Reports whether a version has a value, unlike a deletion.
+ * @param {Version | undefined} version
+ */
+export const exists = (version) => version !== undefined && version.version !== "0";
+
+/**
+ * Writes a key if it is still in the version that the user saw.
+ * @param {Bytes} key
+ * @param {Bytes} value
+ * @param {Version} [seen]
+ */
+export const put = (key, value, seen) =>
+  call("write", { key: btoa(key), value: btoa(value), revision: exists(seen) ? seen?.revision : "0" });
+
+/**
+ * Deletes a key if it is still in the version that the user saw.
+ * @param {Bytes} key
+ * @param {Version} seen
+ */
+export const remove = (key, seen) => call("write", { key: btoa(key), delete: true, revision: seen.revision });

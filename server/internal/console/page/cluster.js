@@ -1,0 +1,128 @@
+// Polls the state of the cluster and shows it.
+
+import { byId, el, fact, icon, notice, update } from "./dom.js";
+import { clock, number } from "./format.js";
+import { clusterHealth, committed, leaderOf, reasons, voters } from "./health.js";
+import { consoleLink, membersTable } from "./members.js";
+import { observe, showEvents } from "./timeline.js";
+
+/** @import { View } from "./health.js" */
+
+// A failure must show within two seconds. The member that serves the page waits up to a second for
+// the other members, so it counts as unreachable only after a longer silence.
+const statusIntervalMs = 400;
+const silenceMs = 1400;
+const detailsIntervalMs = 2000;
+const timeoutMs = 10_000;
+
+/** @type {View | undefined} */
+let view;
+/** @type {import("./members.js").Disk[]} */
+let disks = [];
+let lastResponse = new Date();
+
+/** Starts to keep the cluster view and the badge in the top bar up to date. */
+export function watchCluster() {
+  poll(statusIntervalMs, loadStatus);
+  poll(detailsIntervalMs, async () => showEvents(await getJSON("v1/events")));
+  poll(detailsIntervalMs, async () => (disks = await getJSON("v1/disk?cluster=1")));
+}
+
+/**
+ * Calls load repeatedly while the tab is visible, never twice at a time.
+ * @param {number} intervalMs
+ * @param {() => Promise<unknown>} load
+ */
+async function poll(intervalMs, load) {
+  for (;;) {
+    // Errors are ignored here, because loadStatus shows when the member does not respond.
+    await Promise.allSettled([load(), new Promise((resolve) => setTimeout(resolve, intervalMs))]);
+    if (document.hidden) {
+      document.title = "muster"; // the health in the title would get out of date
+      await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+    }
+  }
+}
+
+/** @param {string} path */
+async function getJSON(path) {
+  const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(timeoutMs) });
+  if (!response.ok) throw new Error(`${path}: HTTP status ${response.status}`);
+  return response.json();
+}
+
+async function loadStatus() {
+  // A timer can fire before a waiting response is handled, if the page was busy with a large value.
+  const graceMs = 50;
+  let silence = setTimeout(() => (silence = setTimeout(showOffline, graceMs)), silenceMs - graceMs);
+  const responses = await Promise.all([getJSON("v1/status?cluster=1"), getJSON("v1/why?cluster=1")]).catch(showOffline);
+  clearTimeout(silence);
+  if (!responses) return;
+  lastResponse = new Date();
+  view = { status: responses[0], why: responses[1], offline: false };
+  update(byId("offline"));
+  show(view);
+}
+
+function showOffline() {
+  if (!view) return update(byId("offline"), notice("bad", "The member does not respond. This page keeps trying."));
+  const { members, from } = view.status;
+  const others = members
+    .filter((m) => m.id !== from)
+    .flatMap((m, i) => [i ? ", " : " Open the console of ", consoleLink(m)]);
+  const text = `${view.why.node}, which serves this page, has not responded since ${clock.format(lastResponse)}. This page keeps trying.`;
+  update(byId("offline"), notice("bad", text, ...others));
+  show({ ...view, offline: true });
+}
+
+/** @param {View} view */
+function show(view) {
+  const { tone, label, detail } = clusterHealth(view);
+  document.title = `${label} · ${view.status.cluster}`;
+  update(byId("health"), el("span", `badge dot ${tone}`, label));
+  update(
+    byId("summary"),
+    el("div", `verdict ${tone}`, icon(tone), el("div", {}, el("h1", {}, label), el("p", "muted", detail))),
+    facts(view),
+  );
+  update(byId("members"), membersTable(view, disks));
+  update(byId("reasons"), reasonList(view));
+  observe(view);
+}
+
+/** @param {View} view */
+function facts(view) {
+  const name = fact("Cluster", view.status.cluster);
+  if (view.offline || !view.status.members.length) return el("dl", "facts", name);
+  const { all, up } = voters(view);
+  return el(
+    "dl",
+    "facts",
+    name,
+    fact("Leader", leaderOf(view)?.name ?? "none"),
+    fact("Voters up", `${up} of ${all}`),
+    fact("Term", number(view.status.term)),
+    fact("Log index", number(committed(view))),
+  );
+}
+
+/** @param {View} view */
+function reasonList(view) {
+  if (view.offline) return el("p", "empty", `Unknown while ${view.why.node} does not respond.`);
+  const items = reasons(view).map((r) =>
+    el(
+      "li",
+      {},
+      el("p", {}, ...withCode(r.text)),
+      r.way_out && el("p", "way-out", el("strong", {}, "Way out: "), ...withCode(r.way_out)),
+      el("small", {}, el("code", {}, r.code), ` · reported by ${r.names.join(", ")}`),
+    ),
+  );
+  return items.length ? el("ul", {}, ...items) : el("p", "empty", icon("good"), "The cluster waits for nothing.");
+}
+
+/**
+ * Turns the commands between backticks into <code> elements.
+ * @param {string} text
+ */
+const withCode = (text) => text.split(/`([^`]+)`/).map((part, i) => (i % 2 ? el("code", {}, part) : part));

@@ -1,0 +1,157 @@
+// Derives the health of the members and of the cluster from the responses under /v1/.
+
+import { count } from "./format.js";
+
+/**
+ * @typedef {object} Member MemberLine in package server.
+ * @property {string} id
+ * @property {string} name
+ * @property {string} role
+ * @property {boolean} leader
+ * @property {string} zone
+ * @property {string} client_addr
+ * @property {string} peer_addr
+ * @property {number} match
+ * @property {number} committed
+ * @property {number} applied
+ * @property {number} log_bytes
+ * @property {number} [snapshot_sent]
+ * @property {number} [snapshot_total]
+ * @property {number} [disk_stalled_ms]
+ * @property {number} [apply_stalled_ms]
+ * @property {string} [err]
+ */
+/** @typedef {{cluster: string, term: number, from: string, stage: string, members: Member[]}} Status */
+/** @typedef {{code: string, text: string, way_out?: string, peer?: string}} Reason */
+/** @typedef {{id: string, name: string, err?: string, reasons?: Reason[]}} Witness */
+/** @typedef {{node: string, reasons: Reason[], survey: {members: Witness[], reasons: Reason[]}}} Why */
+/** @typedef {{status: Status, why: Why, offline: boolean}} View While offline, the responses are old. */
+/** @typedef {{tone: "good" | "warn" | "bad", label: string, detail?: string}} Health */
+
+/**
+ * Returns why a member did not respond on its peer port.
+ * @param {View} view
+ * @param {Member} m
+ */
+const peerError = (view, m) => view.why.survey.members.find((w) => w.id === m.id)?.err;
+
+/**
+ * Reports whether a member responds neither on its client port nor on its peer port.
+ * @param {View} view
+ * @param {Member} m
+ */
+export const isDown = (view, m) => (m.id === view.status.from ? view.offline : !!m.err && !!peerError(view, m));
+
+/**
+ * Returns the leader, if it responds.
+ * @param {View} view
+ */
+export const leaderOf = (view) =>
+  view.offline ? undefined : view.status.members.find((m) => m.leader && !isDown(view, m));
+
+/**
+ * Returns the highest log index that is known to be committed.
+ * @param {View} view
+ */
+export const committed = (view) => Math.max(0, ...view.status.members.map((m) => m.committed));
+
+/**
+ * Returns by how many log entries a member is behind, or undefined if that is unknown.
+ * @param {View} view
+ * @param {Member} m
+ */
+export function lag(view, m) {
+  if (view.offline || (m.err && !m.match)) return undefined;
+  return Math.max(0, committed(view) - (m.err ? m.match : m.applied));
+}
+
+/**
+ * Returns the number of all voters, of those that respond, and of those that a quorum needs.
+ * @param {View} view
+ */
+export function voters(view) {
+  const all = view.status.members.filter((m) => m.role === "voter");
+  return { all: all.length, up: all.filter((m) => !isDown(view, m)).length, quorum: Math.floor(all.length / 2) + 1 };
+}
+
+/**
+ * @param {View} view
+ * @param {Member} m
+ * @returns {Health}
+ */
+export function memberHealth(view, m) {
+  if (isDown(view, m)) return { tone: "bad", label: "Unreachable", detail: m.err };
+  if (view.offline) return { tone: "warn", label: "Unknown" };
+  if (m.disk_stalled_ms) return { tone: "bad", label: "Disk stalled" };
+  if (m.apply_stalled_ms) return { tone: "bad", label: "Store stalled" };
+  if (peerError(view, m)) return { tone: "warn", label: "Disconnected", detail: peerError(view, m) };
+  if (m.snapshot_total) {
+    const percent = Math.floor((100 * (m.snapshot_sent ?? 0)) / m.snapshot_total);
+    return { tone: "warn", label: "Catching up", detail: `has ${percent}% of a snapshot` };
+  }
+  return { tone: "good", label: "Up", detail: m.err && `client port: ${m.err}` };
+}
+
+/**
+ * Returns the reasons of all members without repeats, each with the names of the members that report it.
+ * @param {View} view
+ */
+export function reasons({ why }) {
+  /** @type {Map<string, Reason & {names: string[]}>} */
+  const merged = new Map();
+  const reports = [
+    { name: why.node, reasons: why.reasons },
+    ...why.survey.members,
+    { name: why.node, reasons: why.survey.reasons },
+  ];
+  for (const { name, reasons = [] } of reports) {
+    for (const reason of reasons) {
+      // Members report an unreachable peer with different durations and errors.
+      const id = reason.code === "peer_unreachable" && reason.peer ? reason.peer : reason.text;
+      const first = merged.get(id) ?? { ...reason, names: /** @type {string[]} */ ([]) };
+      if (!first.names.includes(name)) first.names.push(name);
+      merged.set(id, first);
+    }
+  }
+  const all = [...merged.values()];
+  // The reason for a lost quorum names the unreachable members already, and has the right way out.
+  return all.some((r) => r.code === "no_quorum_reachable") ? all.filter((r) => r.code !== "peer_unreachable") : all;
+}
+
+/**
+ * @param {View} view
+ * @returns {Health}
+ */
+export function clusterHealth(view) {
+  const { status, why } = view;
+  if (view.offline)
+    return { tone: "bad", label: `${why.node} unreachable`, detail: "The state of the cluster is unknown." };
+  if (status.stage === "removed")
+    return { tone: "bad", label: "Removed", detail: `${why.node} was removed from its cluster.` };
+  if (!status.members.length) return { tone: "warn", label: "Forming", detail: `${why.node} is in no cluster yet.` };
+  const { all, up, quorum } = voters(view);
+  if (up < quorum)
+    return {
+      tone: "bad",
+      label: "No quorum",
+      detail: `${why.node} reaches ${up} of ${all} voters. Writes need ${quorum}.`,
+    };
+  if (!leaderOf(view)) return { tone: "bad", label: "No leader", detail: "Writes wait until a leader is elected." };
+  const alarm = why.reasons.find((r) => r.code.startsWith("alarm_"));
+  if (alarm) return { tone: "bad", label: "Alarm", detail: alarm.text };
+
+  const impaired = status.members.filter((m) => memberHealth(view, m).tone !== "good");
+  const spare = all - impaired.filter((m) => m.role === "voter").length - quorum;
+  const detail =
+    spare > 0
+      ? `The cluster can lose ${count(spare, "voter")} and keep its quorum.`
+      : "The cluster has no voter to spare.";
+  if (impaired.length === 1)
+    return {
+      tone: "warn",
+      label: `${impaired[0].name} ${memberHealth(view, impaired[0]).label.toLowerCase()}`,
+      detail,
+    };
+  if (impaired.length) return { tone: "warn", label: `${impaired.length} members impaired`, detail };
+  return { tone: "good", label: reasons(view).length ? "Available" : "Healthy", detail };
+}

@@ -1,0 +1,192 @@
+// Shows the selected key: its value, its lease and its history.
+
+import { withSignIn } from "./account.js";
+import * as api from "./api.js";
+import { escapeKey } from "./bytes.js";
+import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
+import { deleteKey, editKey } from "./edit.js";
+import { duration, sentence, size } from "./format.js";
+import { link } from "./route.js";
+import { printable, valueViewer } from "./value.js";
+
+/** @import { Bytes } from "./bytes.js" */
+
+const pane = byId("key-pane");
+const leaseIntervalMs = 2000;
+
+/** Counts the calls of showKey, so that a late response does not replace a newer one. */
+let calls = 0;
+
+export const staleNotice = () =>
+  notice("warn", "No quorum confirmed this read. You see this member's copy, which may be out of date.");
+
+/**
+ * Shows a key, or a hint if key is empty.
+ * @param {Bytes} key
+ * @param {string} revision
+ */
+export async function showKey(key, revision) {
+  const call = ++calls;
+  pane.ariaBusy = "true";
+  const content = key
+    ? await load(key, revision).catch((error) => [el("div", "card", heading(key), notice("bad", sentence(error)))])
+    : [
+        el(
+          "div",
+          "card empty",
+          icon("key"),
+          el("p", {}, "Select a key to see its value, lease and history."),
+          el("p", {}, "Press ", el("kbd", {}, "/"), " to search."),
+        ),
+      ];
+  if (call !== calls) return;
+  fill(pane, key && el("a", { class: "back", href: link({ key: "" }) }, "← Back to the list"), ...content);
+  pane.ariaBusy = null;
+  const focusLost = !(document.activeElement instanceof HTMLElement && document.activeElement.offsetParent);
+  if (key && focusLost) pane.focus({ preventScroll: true });
+  if (key) scrollTo(0, 0);
+}
+
+/**
+ * @param {Bytes} key
+ * @param {HTMLElement[]} actions
+ */
+const heading = (key, ...actions) =>
+  el("header", {}, el("h2", "key-name", escapeKey(key)), el("div", "row", ...actions));
+
+/**
+ * @param {Bytes} key
+ * @param {string} revision
+ */
+async function load(key, revision) {
+  const [current, history] = await withSignIn(() => Promise.all([api.get(key), api.history(key)]));
+  const notices = current.stale ? [staleNotice()] : [];
+  let shown = current;
+  try {
+    if (revision) shown = await api.get(key, revision);
+  } catch (error) {
+    notices.push(notice("warn", `${sentence(error)} This is the current version.`));
+  }
+  const isOld = shown.revision !== current.revision;
+  if (isOld)
+    notices.push(notice("info", "This is an earlier version. ", el("a", { href: link({}) }, "Show the current one")));
+
+  const edit = () => editKey(key, current, shown.value);
+  const actions = [];
+  if (!current.writable) actions.push(el("span", "badge", "Read-only"));
+  else if (api.exists(shown) && isOld) actions.push(button("Restore", edit));
+  else if (api.exists(shown))
+    actions.push(
+      button("Edit", edit),
+      button("Delete", () => deleteKey(key, current), "danger"),
+    );
+
+  const body = api.exists(shown)
+    ? [facts(shown), valueViewer(key, shown.value)]
+    : [
+        el(
+          "p",
+          "empty",
+          shown.revision === "0" ? "This key does not exist." : `This key was deleted at revision ${shown.revision}.`,
+        ),
+      ];
+  return [el("div", "card", heading(key, ...actions), ...notices, ...body), historyCard(key, history, shown.revision)];
+}
+
+/** @param {api.Version} v */
+function facts(v) {
+  return el(
+    "dl",
+    "facts",
+    fact("Size", size(v.size)),
+    fact("Version", v.version),
+    fact("Changed", `revision ${v.revision}`),
+    fact("Created", `revision ${v.created}`),
+    v.lease === "0"
+      ? fact("Lease", "none")
+      : fact("Lease", el("code", {}, BigInt(v.lease).toString(16)), timeLeft(v.lease)),
+  );
+}
+
+/**
+ * Returns an element that shows a lease's remaining time for as long as the element is on the page.
+ * @param {string} id
+ */
+function timeLeft(id) {
+  const element = el("small", {}, "…");
+  async function refresh() {
+    if (!element.isConnected) return;
+    try {
+      if (!document.hidden && element.offsetParent) {
+        const { left, granted } = await api.lease(id);
+        if (left < 0) return update(element, "expired or revoked");
+        update(element, `${duration(left)} left of ${duration(granted)}`);
+      }
+    } catch {
+      update(element, "remaining time unknown");
+    }
+    setTimeout(refresh, leaseIntervalMs);
+  }
+  setTimeout(refresh);
+  return element;
+}
+
+/**
+ * @param {Bytes} key
+ * @param {Awaited<ReturnType<typeof api.history>>} firstPage
+ * @param {string} selected The revision that is shown.
+ */
+function historyCard(key, firstPage, selected) {
+  const list = el("ol", { class: "history", "aria-label": "History" });
+  const footer = el("footer", "muted");
+
+  /** @param {typeof firstPage} page */
+  function append({ versions, next, compacted }) {
+    const links = versions.map((v) => versionLink(v, v.revision === selected));
+    list.append(...links.map((a) => el("li", {}, a)));
+    if (next !== "0")
+      fill(
+        footer,
+        button("Show older", () => loadOlder(next)),
+      );
+    else
+      fill(
+        footer,
+        compacted === "0" ? "This is the whole history." : `The history before revision ${compacted} was compacted.`,
+      );
+    return links;
+  }
+
+  /** @param {string} revision */
+  async function loadOlder(revision) {
+    fill(footer, "Loading…");
+    try {
+      append(await withSignIn(() => api.history(key, revision)))[0]?.focus();
+    } catch (error) {
+      fill(
+        footer,
+        sentence(error),
+        button("Try again", () => loadOlder(revision)),
+      );
+    }
+  }
+
+  append(firstPage);
+  return el("div", "card", el("header", {}, el("h3", {}, "History")), list, footer);
+}
+
+/**
+ * @param {api.Version} v
+ * @param {boolean} selected
+ */
+function versionLink(v, selected) {
+  const [tone, change] = { 0: ["bad", "deleted"], 1: ["good", "created"] }[v.version] ?? ["", "changed"];
+  return el(
+    "a",
+    { href: link({ revision: v.revision }), "aria-current": String(selected) },
+    el("span", {}, `Revision ${v.revision}`),
+    el("span", `badge ${tone}`, change),
+    el("code", "muted", ...printable(v.value)),
+    api.exists(v) && el("span", "muted", size(v.size)),
+  );
+}
