@@ -1,0 +1,99 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { checkLook, click, open, screenshot, see, valueField } from "./browser.js";
+import { eventually, newMembers } from "./members.js";
+
+const allUp = /Healthy|Available/; // "Available" if the machine is short of disk space
+
+test("a cluster of three", async (t) => {
+  const members = await newMembers(t, 3);
+  const [n1, n2, n3] = members;
+  await n1.start();
+  const page = await open(t, n1);
+  const row = (m) => `#members tr:has(th:has-text("${m.client}"))`;
+
+  await t.test("shows what it waits for while it forms", async () => {
+    await see(page, "#health", "Forming");
+    await see(page, "#reasons", "seed_unreachable");
+    await screenshot(page, "forming");
+    await page.click("#to-keys");
+    await see(page, "#no-access", "in no cluster yet");
+    await Promise.all([n2.start(), n3.start()]);
+    await see(page, "#count", "no keys");
+    await page.click("#to-cluster");
+  });
+
+  await t.test("shows zone, lag and disk of every member", async () => {
+    await see(page, "#health", allUp);
+    for (const m of members) {
+      const { id, zone } = (await m.status()).self;
+      await see(page, row(m), new RegExp(`${id}.*${zone}0 entries.*iB free of`));
+    }
+    await see(page, "#events", "leader changed");
+    await checkLook(page, "cluster");
+  });
+
+  /** Sends a signal to a member, and returns after how many milliseconds the page shows the failure. */
+  async function timeFailure(victim, signal) {
+    await eventually(async () => {
+      await n1.post("/v1/transfer?to=n2");
+      assert.match(await page.textContent(row(n2)), /Leader/);
+    });
+    await see(page, "#health", allUp);
+    const cells = await page.locator(row(victim)).elementHandle();
+    const shown = page.waitForFunction((tr) => tr.textContent.includes("Unreachable") && Date.now(), cells, {
+      polling: 20,
+    });
+    const start = Date.now();
+    victim.process.kill(signal);
+    const ms = (await (await shown).jsonValue()) - start;
+    await see(page, "#events", `${victim.name} stopped responding`);
+    await screenshot(page, `${signal}-${victim.name}`);
+    if (signal === "SIGSTOP") victim.process.kill("SIGCONT");
+    else await victim.exited.then(() => victim.start());
+    await victim.ready();
+    return ms;
+  }
+
+  for (const signal of ["SIGKILL", "SIGSTOP"]) {
+    for (const [who, victim] of Object.entries({ "a follower": n3, "the leader": n2, "the page's member": n1 })) {
+      await t.test(`shows ${signal} of ${who} within two seconds`, async (t) => {
+        for (let attempt = 0; attempt < 4; attempt++) {
+          const ms = await timeFailure(victim, signal);
+          t.diagnostic(`${ms} ms`);
+          if (ms < 2000) return; // otherwise the machine may have been busy
+        }
+        assert.fail("too slow in every attempt");
+      });
+    }
+  }
+
+  await t.test("shows how far a stopped member is behind", async () => {
+    await eventually(async () => {
+      assert.ok((await n1.post("/v1/transfer?to=n2")).ok);
+      await n3.put("a", "first");
+    });
+    await n3.kill();
+    await eventually(() => n1.put("a", "last"));
+    await see(page, `${row(n3)} [data-label=Lag]`, /^[1-9]\d* entr/);
+    await see(page, "#reasons", "n3");
+    await screenshot(page, "member-down");
+  });
+
+  await t.test("shows reasons and keys without a quorum", async () => {
+    await n2.kill();
+    await see(page, "#reasons", "no_quorum");
+    await page.reload();
+    await see(page, "#health", "No quorum");
+    await checkLook(page, "no-quorum");
+    await page.goto(`${n1.url}/console#/keys?key=a`);
+    await see(page, "#key-pane", /may be out of date.*last/);
+    await click(page, "Edit");
+    await valueField(page).fill("new");
+    await click(page, "Review", "Save");
+    await see(page, "dialog", "Nothing was changed");
+    await n1.kill();
+    await click(page, "Review", "Save");
+    await see(page, "dialog", "unknown whether the change was made");
+  });
+});
