@@ -129,6 +129,7 @@ func (c *demoCluster) hints(program string) string {
   etcdctl --endpoints=%s put a b
   %s get a --endpoint %s
   %[2]s status --endpoint %[4]s
+In a browser: http://%[4]s/console
 Here: type "kill %[5]s", "start %[5]s" or "status", then Enter. Ctrl-C ends the demo.
 `, strings.Join(clients, ","), program, last.Client, first.Client, last.Name)
 }
