@@ -1,0 +1,112 @@
+package statefulset
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+const (
+	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+	requestTimeout    = 5 * time.Second
+)
+
+var (
+	errConflict = errors.New("the object was changed at the same time")
+	errDenied   = errors.New("the object is missing, or this pod may not use it")
+)
+
+// api is a client of the Kubernetes API that uses the pod's service account.
+type api struct {
+	client    *http.Client
+	url       string
+	namespace string
+	tokenFile string // read for each request, because the kubelet renews the token
+}
+
+// newAPI returns a client that uses the files of the service account in dir.
+func newAPI(env map[string]string, dir string) (*api, error) {
+	host, port := env["KUBERNETES_SERVICE_HOST"], env["KUBERNETES_SERVICE_PORT"]
+	if host == "" || port == "" {
+		return nil, errors.New("this process doesn't run in a pod: KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
+	}
+	namespace, err := os.ReadFile(filepath.Join(dir, "namespace"))
+	if err != nil {
+		return nil, fmt.Errorf("the pod's service account must be mounted: %w", err)
+	}
+	ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(ca) {
+		return nil, fmt.Errorf("ca.crt in %s contains no certificate", dir)
+	}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, IdleConnTimeout: 5 * pollInterval}
+	return &api{
+		client:    &http.Client{Transport: transport, Timeout: requestTimeout},
+		url:       "https://" + net.JoinHostPort(host, port),
+		namespace: strings.TrimSpace(string(namespace)),
+		tokenFile: filepath.Join(dir, "token"),
+	}, nil
+}
+
+// replicas returns the desired number of pods of a StatefulSet.
+func (a *api) replicas(ctx context.Context, set string) (int, error) {
+	var scale struct{ Spec struct{ Replicas int } }
+	err := a.do(ctx, http.MethodGet, "/apis/apps/v1/namespaces/"+a.namespace+"/statefulsets/"+set+"/scale", nil, &scale)
+	return scale.Spec.Replicas, err
+}
+
+// nodeLabel returns the value of a label of a Kubernetes node, or "" if it is not set.
+func (a *api) nodeLabel(ctx context.Context, name, label string) (string, error) {
+	var node struct {
+		Metadata struct{ Labels map[string]string }
+	}
+	err := a.do(ctx, http.MethodGet, "/api/v1/nodes/"+name, nil, &node)
+	return node.Metadata.Labels[label], err
+}
+
+// do sends a request and decodes the response into out. patch is a JSON merge patch, or nil.
+func (a *api) do(ctx context.Context, method, path string, patch []byte, out any) error {
+	token, err := os.ReadFile(a.tokenFile)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, a.url+path, bytes.NewReader(patch))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	req.Header.Set("Content-Type", "application/merge-patch+json")
+	req.Header.Set("User-Agent", "muster")
+	resp, err := a.client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusOK {
+		return json.NewDecoder(resp.Body).Decode(out)
+	}
+	var status struct{ Message string }
+	_ = json.NewDecoder(resp.Body).Decode(&status) // the HTTP status is enough otherwise
+	err = fmt.Errorf("%s %s: %s", method, path, cmp.Or(status.Message, resp.Status))
+	switch resp.StatusCode {
+	case http.StatusConflict:
+		return fmt.Errorf("%w: %w", errConflict, err)
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
+		return fmt.Errorf("%w: %w", errDenied, err)
+	}
+	return err
+}

@@ -1,0 +1,164 @@
+// Package statefulset lets a member run as a pod of a Kubernetes StatefulSet, without an
+// operator. It takes three things from the Kubernetes API:
+//
+//   - The number of replicas. It names the founders of a new cluster. When it is lowered,
+//     the leader removes the surplus members, whose pods keep running until then.
+//   - The Secret NAME-cluster, where NAME is the name of the StatefulSet. The pods store the
+//     join token and the cluster ID in it. Once it has an ID, no pod founds a cluster.
+//   - The zone, from a label of the Kubernetes node.
+//
+// An existing member also starts, serves and stops while the API is unavailable.
+package statefulset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+const (
+	// pollInterval is the time between two reads of the number of replicas.
+	pollInterval = 2 * time.Second
+	// startTime is how long a starting pod tries to reach the API before it goes on without.
+	startTime = 10 * time.Second
+)
+
+// Pod is the pod in which this process runs.
+type Pod struct {
+	api        *api
+	log        *slog.Logger
+	base       muster.Config // from the flags
+	set        string        // name of the StatefulSet
+	addrSuffix string        // follows the name of each pod in its peer address
+	nodeName   string        // of the Kubernetes node
+	zoneLabel  string
+	tokenFile  string // where the kubelet mounts the join token of the Secret
+}
+
+// New returns the pod of the node that cfg describes. env holds the environment variables.
+// zoneLabel is the label of the Kubernetes node that names its zone, or "".
+func New(cfg muster.Config, zoneLabel string, env map[string]string, log *slog.Logger) (*Pod, error) {
+	p := &Pod{log: log, base: cfg, nodeName: env["NODE_NAME"], zoneLabel: zoneLabel, tokenFile: mountedToken}
+	p.set = cfg.Name[:max(0, strings.LastIndex(cfg.Name, "-"))]
+	p.addrSuffix = strings.TrimPrefix(cfg.PeerAdvertise, cfg.Name)
+	switch {
+	case ordinal(p.set, cfg.Name) < 0:
+		return nil, fmt.Errorf("--name is %q, but must be the name of the pod, such as muster-0", cfg.Name)
+	case !strings.HasPrefix(cfg.PeerAdvertise, cfg.Name+"."):
+		return nil, fmt.Errorf("--peer-advertise is %q, but must be the DNS name of the pod, such as %s.SERVICE:2380", cfg.PeerAdvertise, cfg.Name)
+	case cfg.Single || cfg.JoinOnly || cfg.Expect != 0 || len(cfg.Seeds)+len(cfg.Discovery) > 0:
+		return nil, errors.New("the pods find each other by themselves; omit --single, --seeds, --expect, --discover and --join-only")
+	case zoneLabel != "" && p.nodeName == "":
+		return nil, errors.New("--zone-label needs the name of the Kubernetes node in the variable NODE_NAME")
+	}
+	var err error
+	p.api, err = newAPI(env, serviceAccountDir)
+	return p, err
+}
+
+// ordinal returns the number of the named pod in the StatefulSet set, or -1 if the name
+// doesn't belong to that StatefulSet.
+func ordinal(set, name string) int {
+	n, err := strconv.Atoi(strings.TrimPrefix(name, set+"-"))
+	if err != nil || n < 0 || name != set+"-"+strconv.Itoa(n) {
+		return -1
+	}
+	return n
+}
+
+// Settings are the values from Kubernetes with which a node is started.
+type Settings struct {
+	replicas  int    // 0 if the API was unavailable
+	clusterID string // "" before the founding, or if the API was unavailable
+	token     string
+	zone      string
+}
+
+// Prepare waits until the node may start, and returns its settings. It returns false
+// if ctx ends first.
+func (p *Pod) Prepare(ctx context.Context) (Settings, bool) {
+	for start := time.Now(); ; {
+		s, err := p.readSettings(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return Settings{}, false
+		case err != nil:
+			if token := p.localToken(); token != "" && time.Since(start) >= startTime {
+				p.log.Warn("starting without the Kubernetes API: this node founds no cluster and can't look up its zone", "err", err)
+				return Settings{token: token, zone: p.base.Zone}, true
+			}
+			p.log.Warn("waiting for the Kubernetes API", "err", err)
+		case ordinal(p.set, p.base.Name) < s.replicas:
+			if s.clusterID != "" {
+				p.log.Info("the cluster was founded before, so this node founds none", "cluster_id", s.clusterID, "secret", p.secretName())
+			}
+			return s, true
+		default:
+			p.log.Info("not starting, because the StatefulSet no longer includes this pod", "replicas", s.replicas)
+		}
+		sleep(ctx, pollInterval)
+	}
+}
+
+func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
+	if s.replicas, err = p.api.replicas(ctx, p.set); err != nil {
+		return s, err
+	}
+	if s.clusterID, s.token, err = p.fillSecret(ctx, "", p.localToken()); err != nil {
+		return s, err
+	}
+	if s.zone = p.base.Zone; s.zone == "" && p.zoneLabel != "" {
+		s.zone, err = p.api.nodeLabel(ctx, p.nodeName, p.zoneLabel)
+	}
+	return s, err
+}
+
+// Config returns the configuration of the node. All pods are founders. Pods that have read
+// different numbers of replicas can't found two clusters, because each needs pod 0.
+func (p *Pod) Config(s Settings) muster.Config {
+	cfg := p.base
+	cfg.JoinToken, cfg.Zone = s.token, s.zone
+	cfg.JoinOnly = s.clusterID != "" || s.replicas == 0
+	cfg.Single = !cfg.JoinOnly && s.replicas == 1
+	if !cfg.Single {
+		for i := range max(s.replicas, 1) {
+			cfg.Seeds = append(cfg.Seeds, p.set+"-"+strconv.Itoa(i)+p.addrSuffix)
+		}
+	}
+	return cfg
+}
+
+// DiscardData deletes the data directory of a member that was removed, so that the pod can
+// join as a new member. It renames the directory first, because no node starts on a
+// directory that is partly deleted.
+func (p *Pod) DiscardData() error {
+	dir := filepath.Clean(p.base.DataDir)
+	old := dir + ".removed"
+	if err := os.RemoveAll(old); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, old); err != nil {
+		return err
+	}
+	if err := fsys.SyncDir(fsys.OS, filepath.Dir(dir)); err != nil {
+		return err
+	}
+	return os.RemoveAll(old)
+}
+
+// sleep waits for d or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}

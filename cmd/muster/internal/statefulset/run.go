@@ -1,0 +1,95 @@
+package statefulset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+)
+
+const (
+	// recordInterval is the time between two checks that the Secret is complete. A tool
+	// that replaces the Secret by its manifest empties it.
+	recordInterval = time.Minute
+	// removalTime is how long a surplus member that was told to stop waits for its removal.
+	// The pod's terminationGracePeriodSeconds must be longer.
+	removalTime = 45 * time.Second
+)
+
+// ErrRestart means that the node must be started again with new settings.
+var ErrRestart = errors.New("the settings in Kubernetes have changed")
+
+// Member is the running node.
+type Member interface {
+	Status() *cluster.Status
+	Transfer(ctx context.Context, to cluster.NodeID) error
+	Remove(ctx context.Context, id cluster.NodeID) error
+	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error
+}
+
+// Run records the cluster in the Secret, and removes surplus members while m leads. s are the
+// settings with which m was started. Run returns nil when ctx ends, [ErrRestart] if the
+// settings change before m is in a cluster, and [muster.ErrData] if m is in the wrong cluster.
+func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
+	var recorded, warned time.Time
+	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
+		var err error
+		switch st := m.Status(); {
+		case st.ClusterID.IsZero():
+			var now Settings
+			if now, err = p.readSettings(ctx); err == nil && now != s && m.Status().ClusterID.IsZero() {
+				return ErrRestart
+			}
+		case s.clusterID != "" && s.clusterID != st.ClusterID.String():
+			return fmt.Errorf("%w: the volume belongs to cluster %s, but the Secret %s names cluster %s; delete the volume, or delete the key %s of the Secret if the volume is right",
+				muster.ErrData, st.ClusterID, p.secretName(), s.clusterID, clusterIDKey)
+		case st.Leader != 0:
+			if time.Since(recorded) >= recordInterval {
+				if _, _, err = p.fillSecret(ctx, st.ClusterID.String(), s.token); err == nil {
+					recorded = time.Now()
+				}
+			}
+			err = errors.Join(err, p.shrink(ctx, m))
+		}
+		if err != nil && ctx.Err() == nil && time.Since(warned) >= 30*time.Second {
+			p.log.Warn("can't follow the StatefulSet; retrying", "err", err)
+			warned = time.Now()
+		}
+	}
+	return nil
+}
+
+// BeforeStop returns when a member that was told to stop may do so. A surplus member keeps
+// running, because its removal may need its vote. The caller must end ctx when m has stopped,
+// and must let [Pod.Run] continue meanwhile.
+func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
+	st := m.Status()
+	if st.ClusterID.IsZero() {
+		return
+	}
+	waiting := false
+	for start := time.Now(); ctx.Err() == nil; sleep(ctx, pollInterval) {
+		replicas, err := p.api.replicas(ctx, p.set)
+		switch {
+		case err == nil && !surplus(p.set, p.base.Name, replicas):
+			// The upgrade that stops this pod may have emptied the Secret. If this
+			// attempt fails, the other members fill it in later.
+			if st.Leader != 0 {
+				_, _, _ = p.fillSecret(ctx, st.ClusterID.String(), s.token)
+			}
+			return
+		case errors.Is(err, errDenied), err != nil && !waiting && time.Since(start) >= startTime:
+			p.log.Warn("the number of replicas is unknown, so this node remains a member", "err", err)
+			return
+		case time.Since(start) >= removalTime:
+			p.log.Warn("this member was not removed in time; if the others have no quorum without it, raise the number of replicas again")
+			return
+		case err == nil && !waiting:
+			p.log.Info("the StatefulSet has shrunk; waiting for the leader to remove this member", "replicas", replicas)
+			waiting = true
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package statefulset
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+)
+
+// The keys of the Secret, and the file in which the pod may have a copy of the token.
+const (
+	clusterIDKey = "cluster-id"
+	tokenKey     = "token"
+	mountedToken = "/etc/muster/cluster/" + tokenKey
+)
+
+// secret is a Kubernetes Secret. When it is sent as a patch, the API refuses it if the
+// Secret has changed since ResourceVersion.
+type secret struct {
+	Metadata struct {
+		ResourceVersion string `json:"resourceVersion"`
+	} `json:"metadata"`
+	Data map[string][]byte `json:"data"`
+}
+
+func (p *Pod) secretName() string { return p.set + "-cluster" }
+
+// localToken returns the join token as far as it is known without the API, or "".
+func (p *Pod) localToken() string {
+	mounted, _ := os.ReadFile(p.tokenFile) // missing until a pod has stored a token
+	return cmp.Or(p.base.JoinToken, string(mounted))
+}
+
+// fillSecret stores the cluster ID and the join token in the Secret, unless it has them
+// already, and returns the values that are then in effect. An empty clusterID is not stored,
+// and an empty token is replaced by a random one. A token from the flags has priority, and is
+// never stored.
+func (p *Pod) fillSecret(ctx context.Context, clusterID, token string) (string, string, error) {
+	path := "/api/v1/namespaces/" + p.api.namespace + "/secrets/" + p.secretName()
+	for {
+		var s secret
+		err := p.api.do(ctx, http.MethodGet, path, nil, &s)
+		if err != nil {
+			return "", "", err
+		}
+		missing := map[string][]byte{}
+		if len(s.Data[clusterIDKey]) == 0 && clusterID != "" {
+			missing[clusterIDKey] = []byte(clusterID)
+		}
+		if len(s.Data[tokenKey]) == 0 && p.base.JoinToken == "" {
+			missing[tokenKey] = []byte(cmp.Or(token, rand.Text()))
+		}
+		if len(missing) > 0 {
+			patch, _ := json.Marshal(secret{Metadata: s.Metadata, Data: missing}) // can't fail for this type
+			err = p.api.do(ctx, http.MethodPatch, path, patch, &s)
+		}
+		if !errors.Is(err, errConflict) {
+			return string(s.Data[clusterIDKey]), cmp.Or(p.base.JoinToken, string(s.Data[tokenKey])), err
+		}
+	}
+}
