@@ -1,0 +1,52 @@
+{{/* The name of the StatefulSet. Kubernetes can't create its pods if it has more than 52 characters. */}}
+{{- define "muster.name" -}}
+{{- $name := contains "muster" .Release.Name | ternary .Release.Name (print .Release.Name "-muster") -}}
+{{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The domain in which each pod has its DNS name. */}}
+{{- define "muster.domain" -}}
+{{ include "muster.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "muster.selector" -}}
+app.kubernetes.io/name: muster
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The metadata of an object, ending with its labels. The argument lists the root context and a suffix for the name. */}}
+{{- define "muster.metadata" -}}
+{{- $root := first . -}}
+metadata:
+  name: {{ print (include "muster.name" $root) (last .) | quote }}
+  namespace: {{ $root.Release.Namespace | quote }}
+  labels:
+    {{- include "muster.selector" $root | nindent 4 }}
+{{- end }}
+
+{{/* The flags from .Values.config. Kubernetes would expand $(NAME) in them, so each $ is doubled. */}}
+{{- define "muster.flags" -}}
+{{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" -}}
+{{- range $flag, $value := .Values.config }}
+{{- if has $flag $reserved }}
+{{- fail (printf "config.%s can't be set, because the chart manages this flag" $flag) }}
+{{- else if kindIs "slice" $value }}
+{{- $value = join "," $value }}
+{{- else if not (kindIs "string" $value) }}
+{{- $value = toJson $value }}
+{{- end }}
+- {{ printf "--%s=%s" $flag $value | replace "$" "$$" | quote }}
+{{- end }}
+{{- end }}
+
+{{- define "muster.antiAffinity" -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "muster.selector" . | fromYaml)) -}}
+{{- if eq .Values.antiAffinity "required" -}}
+requiredDuringSchedulingIgnoredDuringExecution:
+  - {{ toJson $term }}
+{{- else -}}
+preferredDuringSchedulingIgnoredDuringExecution:
+  - weight: 100
+    podAffinityTerm: {{ toJson $term }}
+{{- end }}
+{{- end }}

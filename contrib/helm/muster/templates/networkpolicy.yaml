@@ -1,0 +1,27 @@
+{{- if .Values.networkPolicy.enabled -}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+{{ include "muster.metadata" (list . "") }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "muster.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    # Members also use each other's client port, for muster status.
+    - ports: [{port: 2379}, {port: 2380}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "muster.selector" . | nindent 14 }}
+    - ports: [{port: 2379}]
+      {{- with .Values.networkPolicy.clientsFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    - ports: [{port: 2381}]
+      {{- with .Values.networkPolicy.metricsFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+{{- end }}

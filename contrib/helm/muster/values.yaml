@@ -1,0 +1,120 @@
+# The number of members. Change it at any time: up to five members vote, and the others
+# are standbys. 0 stops the cluster and keeps its members.
+replicas: 3
+
+image:
+  repository: ghcr.io/musterhq/muster
+  tag: ""     # default: the chart's appVersion
+  digest: ""  # sha256:...; has priority over the tag
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The name of the StatefulSet and of the cluster. The default is the name of the release,
+# followed by "-muster" unless it contains "muster".
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# More flags of `muster serve`, without the dashes in front. For example:
+#   auto-compaction-retention: 1h
+#   quota-backend-bytes: 8589934592
+config: {}
+
+# The volume of each member. Kubernetes refuses to change these values later.
+persistence:
+  size: 8Gi
+  storageClass: ""  # default: the default class
+
+resources:
+  requests:
+    cpu: 100m
+    memory: 256Mi
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+joinToken:
+  # A Secret with the key "token". By default the first pod creates a random token.
+  existingSecret: ""
+
+tls:
+  # Use TLS for clients and between members. cert-manager issues the certificates for
+  # which no Secret is named below.
+  enabled: false
+  # Accept only clients with a certificate of the authority that signs the server's.
+  clientAuth: false
+  # Your own Secrets, each with the keys tls.crt, tls.key and ca.crt.
+  serverSecret: ""
+  peerSecret: ""
+  certManager:
+    # The issuer of the certificate that clients see, such as {kind: ClusterIssuer, name: corp}.
+    # It must provide ca.crt. By default the chart creates an authority.
+    issuerRef: {}
+    duration: 2160h
+    extraDNSNames: []
+
+zones:
+  # The label of Kubernetes nodes that names their zone. Pods and votes are spread over
+  # the zones. "" turns that off.
+  label: topology.kubernetes.io/zone
+  # Read the label from the node, which needs a ClusterRole. Otherwise it is read from the
+  # pod, to which Kubernetes 1.35 and later copy topology.kubernetes.io/zone.
+  readNode: true
+
+# Whether pods must run on different nodes: required, preferred or none.
+antiAffinity: preferred
+affinity: {}                   # a podAntiAffinity here replaces antiAffinity
+topologySpreadConstraints: []  # replaces the spreading over zones
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+podDisruptionBudget:
+  enabled: true
+
+networkPolicy:
+  enabled: true
+  # Who may reach the client port and the metrics port, as the "from" of a NetworkPolicy.
+  # An empty list allows everybody. Only members may reach the peer port.
+  clientsFrom:
+    - podSelector: {}  # the pods of this namespace
+  metricsFrom: []
+
+monitoring:
+  # The Prometheus job. The dashboard needs "muster" in it. Default: muster/NAMESPACE/NAME.
+  job: ""
+  interval: 15s
+  # Labels by which the Prometheus Operator selects monitors and rules.
+  labels: {}
+  podMonitor:
+    enabled: false
+  serviceMonitor:
+    enabled: false
+  prometheusRule:
+    enabled: false
+  # A ConfigMap for Grafana's dashboard sidecar.
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+
+podLabels: {}
+podAnnotations: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# These satisfy the "restricted" Pod Security Standard.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]

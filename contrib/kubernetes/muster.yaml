@@ -1,0 +1,290 @@
+# A muster cluster of three members in the namespace "muster". See docs/helm.md.
+# Generated from contrib/helm/muster by "make manifests".
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: muster
+  labels:
+    pod-security.kubernetes.io/enforce: restricted
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: muster
+      app.kubernetes.io/instance: "muster"
+  policyTypes: [Ingress]
+  ingress:
+    # Members also use each other's client port, for muster status.
+    - ports: [{port: 2379}, {port: 2380}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: muster
+              app.kubernetes.io/instance: "muster"
+    - ports: [{port: 2379}]
+      from:
+        - podSelector: {}
+    - ports: [{port: 2381}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: muster
+      app.kubernetes.io/instance: "muster"
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+---
+# The pods store the join token and the ID of the cluster in this Secret. The manifest
+# has no data, so that applying it again changes neither.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: "muster-cluster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+type: Opaque
+---
+# A pod reads its zone from a label of its node.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: "muster:muster:zone"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+rules:
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: "muster:muster:zone"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "muster:muster:zone"}
+subjects:
+  - {kind: ServiceAccount, name: "muster", namespace: "muster"}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: ["muster"]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [muster-cluster]
+    verbs: [get, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: "muster"}
+subjects:
+  - {kind: ServiceAccount, name: "muster", namespace: "muster"}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: "muster-headless"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+    app.kubernetes.io/component: headless
+spec:
+  clusterIP: None
+  # A pod needs its DNS name before it is ready, and while it stops.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+  ports:
+    - {name: client, port: 2379, targetPort: client}
+    - {name: peer, port: 2380, targetPort: peer}
+    - {name: metrics, port: 2381, targetPort: metrics}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: "muster"
+  namespace: "muster"
+  labels:
+    app.kubernetes.io/name: muster
+    app.kubernetes.io/instance: "muster"
+spec:
+  replicas: 3
+  serviceName: muster-headless
+  # No pod is ready without a quorum, so the pods must start together.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: muster
+      app.kubernetes.io/instance: "muster"
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/instance: muster
+        app.kubernetes.io/name: muster
+    spec:
+      serviceAccountName: "muster"
+      # Service links are variables whose names may begin with MUSTER_, like those of flags.
+      enableServiceLinks: false
+      # When the StatefulSet shrinks, a member waits up to 45 s for its removal.
+      terminationGracePeriodSeconds: 70
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/instance: muster
+                  app.kubernetes.io/name: muster
+              topologyKey: kubernetes.io/hostname
+            weight: 100
+      topologySpreadConstraints:
+        - topologyKey: "topology.kubernetes.io/zone"
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: muster
+              app.kubernetes.io/instance: "muster"
+      containers:
+        - name: muster
+          image: "ghcr.io/musterhq/muster:0.1.0"
+          imagePullPolicy: IfNotPresent
+          command: [muster, serve]
+          args:
+            - --statefulset
+            - --name=$(POD_NAME)
+            - --cluster=muster
+            - --data-dir=/var/lib/muster/data
+            - --listen=0.0.0.0:2379
+            - --advertise=http://$(POD_NAME).muster-headless.muster.svc.cluster.local:2379
+            - --peer-listen=0.0.0.0:2380
+            - --peer-advertise=$(POD_NAME).muster-headless.muster.svc.cluster.local:2380
+            - --listen-metrics=http://0.0.0.0:2381
+            - --zone-label=topology.kubernetes.io/zone
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 900
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 3
+          lifecycle:
+            # The Service needs a moment to stop sending new connections to the pod.
+            # The member then gets SIGTERM, and transfers leadership before it stops.
+            preStop:
+              sleep: {seconds: 3}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            requests:
+              cpu: 100m
+              memory: 256Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/muster}
+            - {name: cluster, mountPath: /etc/muster/cluster, readOnly: true}
+      volumes:
+        - name: cluster
+          secret:
+            secretName: "muster-cluster"
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 8Gi

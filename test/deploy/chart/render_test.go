@@ -1,0 +1,80 @@
+//go:build deploy && linux
+
+package chart
+
+import (
+	"flag"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster"
+)
+
+var update = flag.Bool("update", false, "write the generated files instead of comparing them")
+
+const manifestsHeader = `# A muster cluster of three members in the namespace "muster". See docs/helm.md.
+# Generated from contrib/helm/muster by "make manifests".
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: muster
+  labels:
+    pod-security.kubernetes.io/enforce: restricted
+`
+
+func TestGeneratedFilesAreCurrent(t *testing.T) {
+	generate := func(file, want string) {
+		if *update {
+			check(t, os.WriteFile(file, []byte(want), 0o644))
+		} else if read(t, file) != want {
+			t.Errorf("%s is out of date; run make manifests", file)
+		}
+	}
+	version := regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
+	generate(chartDir+"/Chart.yaml", version.ReplaceAllString(read(t, chartDir+"/Chart.yaml"), "$1: "+muster.Version))
+	rendered := run(t, "", "helm", "template", "muster", chartDir, "--namespace=muster")
+	// Versions of helm differ in the empty lines that they print.
+	generate(manifests, manifestsHeader+regexp.MustCompile(`(?m)^(# Source: .*)?\n`).ReplaceAllString(rendered, ""))
+	for _, name := range []string{"alerts.yaml", "dashboard.json"} {
+		generate(chartDir+"/files/"+name, read(t, root+"/contrib/monitoring/"+name))
+	}
+}
+
+func TestLint(t *testing.T) {
+	run(t, "", "helm", "lint", "--strict", chartDir, "--values=testdata/everything.yaml")
+}
+
+func TestWrongValuesAreRefused(t *testing.T) {
+	for values, want := range map[string]string{
+		"replicas=2":          "use 1 or 3",
+		"replicas=-1":         "replicas",
+		"replicaCount=5":      "replicaCount",
+		"tls.clientAuth=true": "tls.enabled",
+		"config.single=true":  "config.single",
+		"monitoring.podMonitor.enabled=true,monitoring.serviceMonitor.enabled=true": "scraped twice",
+	} {
+		if out, err := try("", "helm", "template", chartDir, "--set", values); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: got error %v, want one about %q", values, err, want)
+		}
+	}
+}
+
+func TestValuesAreRenderedExactly(t *testing.T) {
+	out := run(t, "", "helm", "template", "db", chartDir, "--namespace=shop", "--values=testdata/everything.yaml")
+	for _, want := range []string{
+		`"--quota-backend-bytes=8589934592"`,
+		`"--cors=https://a.example,https://b.example"`,
+		`"--zone=a: \"b\" #$$(POD_NAME)"`,
+		`job="muster/shop/db-muster"`,
+		`$labels.instance`,
+	} {
+		if !strings.Contains(out, want) {
+			t.Errorf("the manifests don't contain %s", want)
+		}
+	}
+	if strings.Contains(out, `job=~".*muster.*"`) {
+		t.Error("an alert is not limited to the job of the release")
+	}
+}
