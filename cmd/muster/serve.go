@@ -86,6 +86,9 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		log.Error("the store failed", "err", err)
 		a.exit(int(exit.Disk))
 	}
+	if flags.StatefulSet {
+		return a.serveStatefulSet(ctx, cfg, flags.ZoneLabel, log)
+	}
 	var running atomic.Pointer[server.Server]
 	signals, ignoreSignals := a.stopSignals(func() { a.exitLate(running.Load()) })
 	defer ignoreSignals()

@@ -25,6 +25,8 @@ type Flags struct {
 	LogLevel, LogFormat string
 	LogOutputs          []string
 	EtcdFlags           bool
+	StatefulSet         bool
+	ZoneLabel           string
 
 	server        server.Config // complete except for the following fields
 	discover      []string
@@ -114,6 +116,8 @@ func (f *Flags) registerForming(set *pflag.FlagSet) {
 	set.IntVar(&n.Expect, "expect", 0, "number of nodes that found the cluster together, if the founders are not listed in advance; must be more than half of all nodes that will be started")
 	set.StringSliceVar(&f.discover, "discover", nil, "how to find other nodes, with --expect or --join-only; one or more of:\n"+spec.Forms)
 	set.BoolVar(&n.JoinOnly, "join-only", false, "join a cluster that exists; never found one")
+	set.BoolVar(&f.StatefulSet, "statefulset", false, "run as a pod of a Kubernetes StatefulSet, whose number of replicas decides who is a member (docs/helm.md)")
+	set.StringVar(&f.ZoneLabel, "zone-label", "", "with --statefulset, the label of the Kubernetes node whose value is the default of --zone")
 	set.StringVar(&f.joinTokenFile, "join-token-file", "", "file with a secret that all nodes of the cluster must have; if it has several lines, the node sends the first and accepts all, so that the secret can be changed")
 }
 
@@ -217,6 +221,8 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 		return cfg, fmt.Errorf("--max-txn-ops %d: must be at least 1", cfg.Limits.TxnOps)
 	case cfg.Limits.RequestBytes < 1:
 		return cfg, fmt.Errorf("--max-request-bytes %d: must be at least 1", cfg.Limits.RequestBytes)
+	case f.ZoneLabel != "" && !f.StatefulSet:
+		return cfg, errors.New("--zone-label works only with --statefulset")
 	case cfg.CacheBytes < 1<<20:
 		return cfg, fmt.Errorf("--cache-bytes %d: must be at least 1048576 (1 MiB)", cfg.CacheBytes)
 	}
