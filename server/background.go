@@ -20,6 +20,9 @@ func (s *Server) startBackground() {
 		s.group.Go(func() { s.api.EnableAuth(s.background, s.log) })
 	}
 	s.group.Go(func() { s.migrator.Run(s.background) })
+	if s.tracer != nil {
+		s.group.Go(func() { s.tracer.Run(s.background) })
+	}
 	var alarms []*pb.AlarmMember
 	s.group.Go(func() { s.every(time.Second, func() { alarms = s.logAlarms(alarms) }) })
 	if s.quota != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/migration"
 	"github.com/musterhq/muster/server/internal/hashcheck"
 	"github.com/musterhq/muster/server/internal/metrics"
+	"github.com/musterhq/muster/server/internal/tracing"
 )
 
 // callbacks holds the functions that the node calls. It may call them before the
@@ -71,6 +72,11 @@ func (c *callbacks) answer(ctx context.Context, _ cluster.NodeID, req []byte) ([
 			err = fmt.Errorf("%w: %w", muster.ErrRefused, err)
 		}
 		return out, err
+	case tracing.RequestType:
+		if s := c.server.Load(); s != nil && s.tracer != nil {
+			return nil, s.tracer.Receive(req[1:])
+		}
+		return nil, fmt.Errorf("%w: this member does not send traces", muster.ErrRefused)
 	case lessor.RequestType, migration.RequestType:
 		s := c.server.Load()
 		if s == nil {

@@ -44,6 +44,8 @@ type Config struct {
 	// Metrics is "basic" or "extensive". Extensive metrics include histograms of the
 	// duration of gRPC calls. Default: basic.
 	Metrics string
+	// Tracing configures OpenTelemetry traces. Default: no traces.
+	Tracing Tracing
 
 	// RequestTimeout bounds how long a request waits for a leader and a quorum.
 	// Default: 5 s plus two election timeouts, as in etcd.
@@ -223,6 +225,9 @@ func (c Config) commandBytes() int {
 // validate returns an error for settings that package muster doesn't check.
 func (c Config) validate() error {
 	if err := c.TLS.validate(); err != nil {
+		return err
+	}
+	if err := c.Tracing.validate(); err != nil {
 		return err
 	}
 	clients, _, err := c.endpoints()

@@ -51,7 +51,11 @@ func (g GRPC) http2() *http.HTTP2Config {
 // newGRPC returns the server of all gRPC services.
 func (s *Server) newGRPC() *grpc.Server {
 	cfg := s.cfg.GRPC
-	g := grpc.NewServer(slices.Concat(s.metrics.Calls.Options(), s.api.Options(), []grpc.ServerOption{ // later options replace earlier ones
+	var traces []grpc.ServerOption
+	if s.tracer != nil {
+		traces = s.tracer.Options()
+	}
+	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), s.api.Options(), []grpc.ServerOption{ // later options replace earlier ones
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{

@@ -26,13 +26,18 @@ type trio struct {
 
 func startTrio(t testing.TB) *trio {
 	t.Helper()
+	return startTracedTrio(t, [3]Tracing{})
+}
+
+func startTracedTrio(t testing.TB, tracing [3]Tracing) *trio {
+	t.Helper()
 	addrs := loopback.Addrs(t, 6)
 	x := &trio{t: t, servers: make([]*Server, 3)}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := range x.servers {
 		s, err := Start(ctx, Config{
-			Listen: addrs[3+i], CacheBytes: 1 << 20,
+			Listen: addrs[3+i], CacheBytes: 1 << 20, Tracing: tracing[i],
 			Node: muster.Config{
 				Name: fmt.Sprintf("n%d", i+1), DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:3],
 				HeartbeatInterval: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/middleware"
 	"github.com/musterhq/muster/server/internal/quota"
+	"github.com/musterhq/muster/server/internal/tracing"
 )
 
 // member is the part of a *muster.Node that a server uses.
@@ -61,7 +62,8 @@ type Server struct {
 	store     *kv.Store
 	callbacks *callbacks
 	metrics   *metrics.Metrics
-	quota     *quota.Quota // nil: none
+	tracer    *tracing.Tracer // nil: tracing is off
+	quota     *quota.Quota    // nil: none
 	leases    *lessor.Keeper
 	migrator  *migration.Migrator
 	advertise string // the first address for clients
@@ -132,6 +134,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc.MaxCommandBytes = cfg.commandBytes()
 	nc.ClientAdvertise = advertised
 	cb.addTo(&nc)
+	ctx = cfg.Tracing.nodeContext(ctx)
 	node, err := muster.Start(ctx, nc, store)
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
@@ -139,16 +142,26 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.enableTLS(clients, monitoring, advertised); err != nil {
 		return nil, errors.Join(err, closePorts(), node.Close())
 	}
-	s := newServer(cfg, node, store, cb, auth)
+	var tracer *tracing.Tracer
+	if cfg.Tracing.Enabled {
+		if tracer, err = cfg.Tracing.newTracer(ctx, node, cfg.Node.Logger); err != nil {
+			return nil, errors.Join(err, closePorts(), node.Close())
+		}
+	}
+	s := newServer(cfg, node, store, cb, auth, tracer)
 	s.advertise, _, _ = strings.Cut(advertised, ",")
 	s.serve(clients, monitoring)
 	return s, nil
 }
 
-// newServer returns a server that isn't running yet.
-func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etcdapi.Authentication) *Server {
+// newServer returns a server that isn't running yet. tracer is nil if tracing is off.
+func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etcdapi.Authentication, tracer *tracing.Tracer) *Server {
+	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
+	if tracer != nil {
+		node, reads = tracedNode{node, tracer}, tracedStore{reads, tracer}
+	}
 	s := &Server{
-		cfg: cfg, log: cfg.Node.Logger, store: store, callbacks: cb, metrics: cb.metrics,
+		cfg: cfg, log: cfg.Node.Logger, store: store, callbacks: cb, metrics: cb.metrics, tracer: tracer,
 		node:      instrumentedNode{node, store, cb.metrics},
 		inProcess: gateway.NewInProcess(), peerTimeout: time.Second,
 		done: make(chan struct{}), begun: make(chan struct{}),
@@ -163,7 +176,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 		Node: idleWhileMigrating{s.node, store}, Store: store, NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
 	})
 	api := etcdapi.Config{
-		Node: s.node, Store: instrumentedStore{store, s.metrics}, Size: store.Size,
+		Node: s.node, Store: reads, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
 		Auth: auth, Leases: migratingLeases{s.leases, store}, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
@@ -178,7 +191,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 		api.Quota = s.quota
 	}
 	s.api = etcdapi.New(api)
-	s.locks = lockapi.New(s.inProcess.Conn, s.api.OnBehalf)
+	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
@@ -187,6 +200,9 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS
 	s.http = s.newHTTP(web)
+	if tracer != nil {
+		s.http.Handler = tracing.ForwardHeaders(s.http.Handler)
+	}
 	s.http.Handler = &grpcHandler{s, s.http.Handler}
 	s.monitoring = s.newHTTP(s.monitoringRoutes(values))
 	return s
@@ -248,6 +264,9 @@ func (s *Server) stopWithNode() {
 	s.drain(ctx)
 	s.leases.Close()
 	s.group.Wait()
+	if s.tracer != nil {
+		s.tracer.Close()
+	}
 	s.err = s.node.Err()
 	close(s.done)
 }

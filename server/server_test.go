@@ -209,7 +209,7 @@ func newRig(t *testing.T) *rig {
 		},
 	}}
 	cb := &callbacks{store: store, metrics: metrics.New(false)}
-	s := newServer(Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}, n, store, cb, etcdapi.Authentication{})
+	s := newServer(Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}, n, store, cb, etcdapi.Authentication{}, nil)
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {

@@ -147,6 +147,7 @@ func (t *translator) translate() {
 	t.peers()
 	t.featureGates()
 	t.logging()
+	t.set("distributed-tracing-service-name", t.valueOr("distributed-tracing-service-name", "etcd"))
 }
 
 // copy sets muster's equivalent of an etcd flag to the value that the user gave. It adds

@@ -365,3 +365,27 @@ func TestInvalidBooleanDoesNotTurnClientAuthOff(t *testing.T) {
 		t.Errorf("error %v, want one about the value", err)
 	}
 }
+
+func TestTracingInEverySpelling(t *testing.T) {
+	want := server.Tracing{Enabled: true, Address: "127.0.0.1:5", ServiceName: "etcd", InstanceID: "a", SamplingRate: 7}
+	for _, prefix := range []string{"", "experimental-"} {
+		var args, env, lines []string
+		for name, v := range map[string]string{
+			"enable-distributed-tracing": "true", "distributed-tracing-address": "127.0.0.1:5",
+			"distributed-tracing-instance-id": "a", "distributed-tracing-sampling-rate": "7",
+		} {
+			args = append(args, strings.TrimSuffix("--"+prefix+name+"="+v, "=true"))
+			env = append(env, "ETCD_"+strings.ToUpper(strings.ReplaceAll(prefix+name, "-", "_"))+"="+v)
+			lines = append(lines, prefix+name+": "+v)
+		}
+		path := filepath.Join(t.TempDir(), "etcd.yml")
+		if err := os.WriteFile(path, []byte(strings.Join(lines, "\n")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, in := range []struct{ env, args []string }{{args: args}, {env: env}, {args: []string{"--config-file", path}}} {
+			if r, cfg, err := parse(t, in.env, in.args...); err != nil || cfg.Tracing != want || len(r.Ignored) > 0 {
+				t.Errorf("%v: got %+v, %+v, %v; want %+v", in, cfg.Tracing, r, err, want)
+			}
+		}
+	}
+}

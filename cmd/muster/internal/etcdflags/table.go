@@ -16,6 +16,7 @@ var sameFlags = strings.Fields(`
 	auto-compaction-retention auto-compaction-mode client-crl-file client-cert-allowed-hostname
 	cipher-suites cors host-whitelist tls-min-version tls-max-version auth-token bcrypt-cost auth-token-ttl
 	enable-pprof metrics warning-unary-request-duration watch-progress-notify-interval
+	enable-distributed-tracing distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate
 	corrupt-check-time initial-corrupt-check`)
 
 // mappedFlags are the flags of etcd whose name or values differ in `muster serve`. The
@@ -48,6 +49,7 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"peer-auto-tls", "peer-auto-tls", "if `--listen-peer-urls` has https and there is no `--peer-cert-file`, as in etcd"},
 	{"peer-crl-file", "peer-crl-file", ""},
 	{"listen-metrics-urls", "listen-metrics", ""},
+	{"distributed-tracing-service-name", "distributed-tracing-service-name", "default: `etcd`"},
 	{"log-outputs", "log-outputs", "`default` and `systemd/journal` mean `stderr`"},
 	{"log-level", "log-level", "`dpanic`, `panic` and `fatal` mean `error`"},
 	{"log-format", "log-format", "`console` means `text`, the default"},
@@ -78,7 +80,6 @@ var ignored = strings.Fields(`
 	discovery-dial-timeout discovery-request-timeout discovery-keepalive-time discovery-keepalive-timeout
 	discovery-cert discovery-key discovery-cacert discovery-user discovery-password discovery-fallback discovery-proxy
 	self-signed-cert-validity logger log-rotation-config-json log-package-levels
-	distributed-tracing-address distributed-tracing-service-name distributed-tracing-instance-id distributed-tracing-sampling-rate
 	compact-hash-check-time compaction-batch-limit compaction-sleep-interval warning-apply-duration
 	bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time wait-cluster-ready-timeout
 	proxy proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout proxy-read-timeout`)
@@ -87,7 +88,7 @@ var ignored = strings.Fields(`
 var ignoredBools = strings.Fields(`
 	initial-election-tick-advance memory-mlock socket-reuse-port socket-reuse-address
 	discovery-insecure-transport discovery-insecure-skip-tls-verify strict-reconfig-check pre-vote
-	peer-client-cert-auth peer-skip-client-san-verification enable-log-rotation enable-distributed-tracing
+	peer-client-cert-auth peer-skip-client-san-verification enable-log-rotation
 	compact-hash-check-enabled unsafe-no-fsync enable-v2 debug stop-grpc-service-on-defrag
 	txn-mode-write-with-shared-buffer enable-lease-checkpoint enable-lease-checkpoint-persist set-member-localaddr`)
 

@@ -45,6 +45,7 @@ var common = []string{
 	"auth-token",
 	"quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention",
 	"heartbeat-interval", "election-timeout",
+	"enable-distributed-tracing",
 	"log-level", "log-format", "log-outputs", "config", "etcd-flags",
 }
 
@@ -61,6 +62,7 @@ var groups = []struct {
 	{"Authentication (docs/security.md)", (*Flags).registerAuth},
 	{"Limits and history of keys", (*Flags).registerStore},
 	{"Timing, snapshots and checks", (*Flags).registerTiming},
+	{"Traces (docs/monitoring.md)", (*Flags).registerTracing},
 	{"Log and configuration", (*Flags).registerLog},
 }
 
@@ -200,6 +202,15 @@ func (f *Flags) registerTiming(set *pflag.FlagSet) {
 	set.DurationVar(&f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute, "how often to send progress notifications to watches that ask for them")
 	set.DurationVar(&f.server.CorruptCheck.Every, "corrupt-check-time", 0, "how often the leader compares the members' data; it raises the alarm CORRUPT for a member that differs (default: never)")
 	set.BoolVar(&f.server.CorruptCheck.AtStart, "initial-corrupt-check", false, "compare this member's data with the others' after the start")
+}
+
+func (f *Flags) registerTracing(set *pflag.FlagSet) {
+	c := &f.server.Tracing
+	set.BoolVar(&c.Enabled, "enable-distributed-tracing", false, "send OpenTelemetry traces of requests to a collector")
+	set.StringVar(&c.Address, "distributed-tracing-address", "localhost:4317", "address of a collector that accepts OTLP over gRPC; https://HOST:PORT uses TLS")
+	set.IntVar(&c.SamplingRate, "distributed-tracing-sampling-rate", 0, "how many of a million requests without a trace context to trace (default: only requests that their callers trace)")
+	set.StringVar(&c.ServiceName, "distributed-tracing-service-name", "muster", "name of the service in traces, the same on all members")
+	set.StringVar(&c.InstanceID, "distributed-tracing-instance-id", "", "name of this member in traces (default: --name)")
 }
 
 func (f *Flags) registerLog(set *pflag.FlagSet) {

@@ -1,0 +1,98 @@
+// Package timeline records when a member wrote, committed and applied its recent log
+// entries. The server turns these times into the spans of traces. The node only records
+// them, so the library does not depend on OpenTelemetry.
+//
+// As with net/http/httptrace, a caller asks for the times by adding a value to a context.
+package timeline
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Timeline holds the recent steps of one member. The zero value is ready for use.
+type Timeline struct {
+	Writes  Steps // writes of the log, including the sync
+	Commits Steps // moments at which committed entries were queued for the state machine
+	Applies Steps // calls of the state machine
+}
+
+// Step is work that a member did for consecutive log entries.
+type Step struct {
+	First, Last uint64 // log indexes
+	Start, End  time.Time
+}
+
+// keptSteps is how many steps of each kind are kept. A busy member needs several seconds
+// for that many.
+const keptSteps = 8192
+
+// Steps holds the most recent steps of one kind. Its methods are safe for concurrent use.
+type Steps struct {
+	mu    sync.Mutex
+	ring  [keptSteps]Step
+	added uint64
+}
+
+// Add records a step.
+func (s *Steps) Add(step Step) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ring[s.added%keptSteps] = step
+	s.added++
+}
+
+// Find returns the latest step for the entry with the given index. It returns false if
+// the step has not happened yet, or is no longer kept.
+func (s *Steps) Find(index uint64) (Step, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for age := range min(s.added, keptSteps) {
+		// A write replaces all entries from its first index on, so earlier steps don't count.
+		if step := s.ring[(s.added-1-age)%keptSteps]; step.First <= index {
+			return step, index <= step.Last
+		}
+	}
+	return Step{}, false
+}
+
+// Request receives details of one proposal or linearizable read. The fields are atomic
+// because the node may still set them after the call has timed out.
+type Request struct {
+	// Index is the index of the log entry that holds the proposed command, or the index
+	// that the read had to wait for. It is 0 if there is no such index.
+	Index atomic.Uint64
+	// Confirmed is when the read got its read index and began to wait for the state
+	// machine. It is nil if the read did not wait for the state machine.
+	Confirmed atomic.Pointer[time.Time]
+}
+
+type (
+	timelineKey struct{}
+	requestKey  struct{}
+)
+
+// NewContext returns a context for muster.Start that makes the node record its steps in t.
+func NewContext(ctx context.Context, t *Timeline) context.Context {
+	return context.WithValue(ctx, timelineKey{}, t)
+}
+
+// FromContext returns the Timeline in ctx, or nil.
+func FromContext(ctx context.Context) *Timeline {
+	t, _ := ctx.Value(timelineKey{}).(*Timeline)
+	return t
+}
+
+// WithRequest returns a context for Propose or ReadIndex that makes the node fill in r.
+// Only a node that was started with a Timeline does so.
+func WithRequest(ctx context.Context, r *Request) context.Context {
+	return context.WithValue(ctx, requestKey{}, r)
+}
+
+// RequestFrom returns the Request in ctx, or nil.
+func RequestFrom(ctx context.Context) *Request {
+	r, _ := ctx.Value(requestKey{}).(*Request)
+	return r
+}

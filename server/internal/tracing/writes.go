@@ -1,0 +1,187 @@
+package tracing
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Log entries and Raft messages carry no trace context. Instead, the member that served a
+// traced write tells the others afterwards which log index belongs to which span. Each
+// member then creates its own spans from the times in its timeline.
+
+// RequestType is the first byte of a request that tells another member about traced
+// writes. A sequence of [link] values follows, in big-endian byte order.
+const RequestType = 't'
+
+const (
+	linkInterval = 200 * time.Millisecond // between requests to the other members
+	linkTimeout  = time.Second            // for one such request
+	applyTimeout = 30 * time.Second       // how long a member waits until it has applied a traced write
+	maxQueued    = 4096                   // writes in a writeQueue
+)
+
+// link connects a log entry to the span of a proposal in that entry.
+type link struct {
+	Trace trace.TraceID
+	Span  trace.SpanID
+	Index uint64
+}
+
+// write is a traced write that has been committed.
+type write struct {
+	link
+	local bool      // this member proposed the write
+	since time.Time // when this member proposed the write, or was told about it
+}
+
+// writeQueue holds up to maxQueued writes, and drops further ones.
+type writeQueue struct {
+	mu     sync.Mutex
+	writes []write
+}
+
+func (q *writeQueue) add(w write) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.writes) < maxQueued {
+		q.writes = append(q.writes, w)
+	}
+}
+
+func (q *writeQueue) takeAll() []write {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	writes := q.writes
+	q.writes = nil
+	return writes
+}
+
+// Propose calls the node's Propose. For a traced request, it creates a span for the call.
+// [Tracer.Run] adds the children of that span later.
+func (t *Tracer) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
+	if !sampled(ctx) {
+		return t.node.Propose(ctx, command)
+	}
+	var req timeline.Request
+	_, span := t.tracer.Start(ctx, "propose", trace.WithAttributes(attribute.Int("muster.bytes", len(command))))
+	start := time.Now()
+	result, err := t.node.Propose(timeline.WithRequest(ctx, &req), command)
+	span.SetAttributes(t.route()...)
+	if index := req.Index.Load(); index != 0 {
+		span.SetAttributes(logIndex(index))
+		id := span.SpanContext()
+		w := write{link: link{id.TraceID(), id.SpanID(), index}, local: true, since: start}
+		t.pending.add(w)
+		t.unsent.add(w)
+	}
+	end(span, err)
+	return result, err
+}
+
+// Run creates this member's spans for traced writes, and tells the other members about
+// the writes that this member served. It returns when ctx ends.
+func (t *Tracer) Run(ctx context.Context) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	tick := time.NewTicker(linkInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+			t.sendLinks(ctx, &requests)
+			t.finishWrites()
+		}
+	}
+}
+
+// sendLinks sends the unsent writes to each other member, in goroutines of group.
+func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
+	writes := t.unsent.takeAll()
+	if len(writes) == 0 {
+		return
+	}
+	req := []byte{RequestType}
+	for _, w := range writes {
+		req, _ = binary.Append(req, binary.BigEndian, w.link) // fails only for types without a fixed size
+	}
+	st := t.node.Status()
+	for _, m := range st.Members {
+		if m.ID == st.Self.ID || !m.Connected {
+			continue
+		}
+		group.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, linkTimeout)
+			defer cancel()
+			// A member without tracing refuses the request. The traces then lack its spans.
+			_, _ = t.node.Ask(ctx, m.ID, req)
+		})
+	}
+}
+
+// Receive handles a request of another member. body is what follows [RequestType].
+func (t *Tracer) Receive(body []byte) error {
+	for len(body) > 0 {
+		w := write{since: time.Now()}
+		n, err := binary.Decode(body, binary.BigEndian, &w.link)
+		if err != nil {
+			return fmt.Errorf("decode traced writes: %w", err)
+		}
+		t.pending.add(w)
+		body = body[n:]
+	}
+	return nil
+}
+
+// finishWrites creates the spans of the pending writes that this member has applied, or
+// has waited for longer than applyTimeout.
+func (t *Tracer) finishWrites() {
+	writes := t.pending.takeAll()
+	if len(writes) == 0 {
+		return
+	}
+	st := t.node.Status()
+	for _, w := range writes {
+		if w.Index > st.Applied && time.Since(w.since) < applyTimeout {
+			t.pending.add(w)
+		} else {
+			t.createSpans(w, st.Self.Name)
+		}
+	}
+}
+
+// createSpans creates a span for each step of w that is in the timeline. member is the
+// name of this member.
+func (t *Tracer) createSpans(w write, member string) {
+	parent := trace.ContextWithSpanContext(context.Background(), trace.NewSpanContext(trace.SpanContextConfig{
+		TraceID: w.Trace, SpanID: w.Span, TraceFlags: trace.FlagsSampled, Remote: !w.local,
+	}))
+	attrs := trace.WithAttributes(text("muster.member", member), logIndex(w.Index))
+	create := func(name string, from, to time.Time) {
+		_, span := t.tracer.Start(parent, name, trace.WithTimestamp(from), attrs)
+		span.End(trace.WithTimestamp(to))
+	}
+	if step, ok := t.timeline.Writes.Find(w.Index); ok {
+		create("write_log", step.Start, step.End)
+	}
+	apply, applied := t.timeline.Applies.Find(w.Index)
+	if applied {
+		create("apply", apply.Start, apply.End)
+	}
+	if commit, ok := t.timeline.Commits.Find(w.Index); ok && w.local {
+		create("replicate", w.since, commit.End)
+		if applied {
+			create("wait_for_apply", commit.End, apply.Start)
+		}
+	}
+}

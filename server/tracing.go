@@ -1,0 +1,119 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/tracing"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Tracing configures OpenTelemetry traces of requests. Spans contain keys, but no values.
+type Tracing struct {
+	// Enabled turns tracing on. Without it, the other fields are ignored.
+	Enabled bool
+	// Address is the host:port of a collector that accepts OTLP over gRPC. An address
+	// that begins with https:// uses TLS. Default: localhost:4317.
+	Address string
+	// ServiceName is the name of the service in traces. Default: muster.
+	ServiceName string
+	// InstanceID identifies this member in traces. Default: the name of the node.
+	InstanceID string
+	// SamplingRate is how many of a million requests are traced. It applies to requests
+	// without a trace context; for the others, the caller decides. Default: 0, as in etcd.
+	SamplingRate int
+}
+
+func (t Tracing) address() string { return cmp.Or(t.Address, "localhost:4317") }
+
+func (t Tracing) validate() error {
+	if !t.Enabled {
+		return nil
+	}
+	if t.SamplingRate < 0 || t.SamplingRate > tracing.MaxSamplingRate {
+		return fmt.Errorf("%w: --distributed-tracing-sampling-rate %d: want 0 to %d", muster.ErrConfig, t.SamplingRate, tracing.MaxSamplingRate)
+	}
+	if err := tracing.CheckAddress(t.address()); err != nil {
+		return fmt.Errorf("%w: --distributed-tracing-address %q: %w", muster.ErrConfig, t.Address, err)
+	}
+	return nil
+}
+
+// nodeContext returns the context with which the node is started.
+func (t Tracing) nodeContext(ctx context.Context) context.Context {
+	if !t.Enabled {
+		return ctx
+	}
+	return timeline.NewContext(ctx, new(timeline.Timeline))
+}
+
+// newTracer returns the tracer for a node that was started with ctx. log may be nil.
+func (t Tracing) newTracer(ctx context.Context, node tracing.Node, log *slog.Logger) (*tracing.Tracer, error) {
+	log = cmp.Or(log, slog.New(slog.DiscardHandler))
+	log.Info("sending traces", "collector", t.address(), "sampled_per_million", t.SamplingRate)
+	return tracing.New(ctx, tracing.Config{
+		Address: t.address(), SamplingRate: t.SamplingRate,
+		ServiceName: cmp.Or(t.ServiceName, "muster"), InstanceID: cmp.Or(t.InstanceID, node.Status().Self.Name), Version: muster.Version,
+		Node: node, Timeline: timeline.FromContext(ctx), Log: log,
+	})
+}
+
+// onBehalf returns the context for the requests that the Lock and Election services make
+// for a caller. The requests belong to the caller's user and to the caller's trace.
+func (s *Server) onBehalf(ctx context.Context) context.Context {
+	ctx = s.api.OnBehalf(ctx)
+	if s.tracer != nil {
+		ctx = tracing.Outgoing(ctx)
+	}
+	return ctx
+}
+
+// tracedNode passes proposals and reads to the node through the tracer.
+type tracedNode struct {
+	member
+	tracer *tracing.Tracer
+}
+
+// Propose implements etcdapi.Node.
+func (n tracedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
+	return n.tracer.Propose(ctx, command)
+}
+
+// ReadIndex implements etcdapi.Node.
+func (n tracedNode) ReadIndex(ctx context.Context) (uint64, error) { return n.tracer.ReadIndex(ctx) }
+
+// tracedStore creates spans for reads of the store.
+type tracedStore struct {
+	etcdapi.Store
+	tracer *tracing.Tracer
+}
+
+// Range implements etcdapi.Store.
+func (s tracedStore) Range(ctx context.Context, r *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
+	err = s.tracer.ReadStore(ctx, func() error {
+		resp, err = s.Store.Range(ctx, r)
+		return err
+	})
+	return resp, err
+}
+
+// ReadTxn implements etcdapi.Store.
+func (s tracedStore) ReadTxn(ctx context.Context, r *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
+	err = s.tracer.ReadStore(ctx, func() error {
+		resp, err = s.Store.ReadTxn(ctx, r)
+		return err
+	})
+	return resp, err
+}
+
+// RangeStream implements etcdapi.Store.
+func (s tracedStore) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error {
+	return s.tracer.ReadStore(ctx, func() error { return s.Store.RangeStream(ctx, r, chunk, send) })
+}
