@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/middleware"
 )
 
@@ -220,6 +221,14 @@ func (c Config) commandBytes() int {
 		return c.Node.MaxCommandBytes
 	}
 	return max(4<<20, c.Limits.RequestBytes+64<<10)
+}
+
+// monitoredFiles returns the files that the metrics report on.
+func (c Config) monitoredFiles() metrics.Files {
+	return metrics.Files{DataDir: c.Node.DataDir, DiskSpace: c.Node.DiskSpace, Certificates: map[string]string{
+		"tls-cert": c.TLS.CertFile, "tls-client-cert": c.TLS.ClientCertFile,
+		"peer-tls-cert": c.Node.PeerTLS.CertFile, "peer-tls-client-cert": c.Node.PeerTLS.ClientCertFile,
+	}}
 }
 
 // validate returns an error for settings that package muster doesn't check.

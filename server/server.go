@@ -195,7 +195,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
-		Node: s.node, Store: store, Size: store.Size, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes,
+		Node: s.node, Store: store, Size: store.Size, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
 		MusterVersion: muster.Version, EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS

@@ -3,6 +3,7 @@ package metrics
 import (
 	"math"
 	"runtime"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -19,6 +20,7 @@ type Source struct {
 	Size      func() (total, used int64) // of the store, in bytes
 	Quota     int64                      // of the store, in bytes; 0 or less: none
 	GRPCBytes *listener.ByteCounts       // from and to gRPC clients
+	Files     Files
 
 	MusterVersion, EtcdVersion, EtcdClusterVersion string
 }
@@ -53,7 +55,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	add := func(kind prometheus.ValueType, name, help string, value float64, labels []string) {
 		var names, values []string
 		for i := 0; i < len(labels); i += 2 {
-			names, values = append(names, labels[i]), append(values, labels[i+1])
+			names, values = append(names, labels[i]), append(values, strings.ToValidUTF8(labels[i+1], "\uFFFD"))
 		}
 		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, names, nil), kind, value, values...)
 	}
@@ -90,6 +92,10 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	gauge("etcd_server_proposals_applied_total", "The total number of consensus proposals applied.", float64(st.Applied))
 	gauge("etcd_server_proposals_pending", "The current number of pending proposals to commit.", float64(st.Pending))
 	gauge("muster_member", "Whether this node is a member of a cluster: 1, or 0 while it forms or joins one.", flag(!st.ClusterID.IsZero()))
+	gauge("muster_member_info", "The ID and the name of this node. The value is 1.", 1, "id", st.Self.ID.String(), "name", st.Self.Name)
+	if !st.ClusterID.IsZero() {
+		gauge("muster_cluster_info", "The ID of the cluster that this node belongs to. The value is 1.", 1, "id", st.ClusterID.String())
+	}
 	gauge("muster_term", "The raft term.", float64(st.Term))
 	gauge("muster_log_first_index", "The first index still in the log.", float64(st.First))
 	gauge("muster_log_last_index", "The last index in the log.", float64(st.Last))
@@ -100,10 +106,13 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 
 	c.collectStore(gauge, counter)
 
-	voters, connected := 0, 0
+	voters, active, connected := 0, 0, 0
 	for _, m := range st.Members {
 		if m.Role == cluster.Voter {
 			voters++
+			if m.Active || m.ID == st.Self.ID {
+				active++
+			}
 		}
 		gauge("etcd_network_known_peers", "The current number of known peers.", 1, "Local", memberLabel(st, st.Self.ID), "Remote", memberLabel(st, m.ID)) // this member too, as in etcd
 		if m.ID == st.Self.ID {
@@ -115,12 +124,17 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		labels := []string{"id", m.ID.String(), "name", m.Name}
 		gauge("muster_peer_connected", "Whether messages can be sent to the member: 1, or 0.", flag(m.Connected), labels...)
 		if leads {
+			gauge("muster_peer_active", "Leader only: whether the member has responded within an election timeout: 1, or 0.", flag(m.Active), labels...)
+			gauge("muster_peer_lag_entries", "Leader only: committed log entries that are not known to be on the member's disk.", float64(st.Committed-min(m.Match, st.Committed)), labels...)
 			gauge("muster_peer_match_index", "Leader only: the last log index known to be on the member's disk.", float64(m.Match), labels...)
 			gauge("muster_peer_disk_stalled_seconds", "Leader only: for how long the disk of the member has been stalled; 0 when it works.", float64(m.DiskStalled)/1000, labels...)
 		}
 	}
 	gauge("muster_members", "Members of the cluster.", float64(len(st.Members)))
 	gauge("muster_voters", "Voting members of the cluster.", float64(voters))
+	if leads {
+		gauge("muster_voters_active", "Leader only: voters that have responded within an election timeout, including the leader.", float64(active))
+	}
 	gauge("muster_peers_connected", "Other members that messages can be sent to.", float64(connected))
 
 	for _, t := range c.from.Node.Traffic() {

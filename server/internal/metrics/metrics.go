@@ -60,7 +60,7 @@ func New(extensive bool) *Metrics {
 
 // Handler returns the handler of GET /metrics. It reads the state of the member from s.
 func (m *Metrics) Handler(s Source) http.Handler {
-	m.registry.MustRegister(&collector{m, s}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.registry.MustRegister(&collector{m, s}, &fileCollector{Files: s.Files}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
 }
 
