@@ -1,0 +1,173 @@
+//go:build deploy
+
+package monitoring
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// The values that Grafana gives the variables of muster's dashboard and of etcd's.
+var (
+	musterVariables = strings.NewReplacer("$job", "muster-etcd", "$namespace", "", "$cluster", "", "$__rate_interval", "5m")
+	etcdVariables   = strings.NewReplacer("$cluster", "muster-etcd", "$__rate_interval", "5m")
+)
+
+// firing selects the firing alerts, except those that a busy or full test machine can
+// cause by itself.
+const firing = `ALERTS{alertname!~".*Slow|.*Durations|.*LeaderChanges|MusterDiskSpaceLow|MusterRequestsFailing|.*FailedGRPCRequests"}`
+
+// cluster is three members that use every feature with metrics of its own.
+type cluster struct {
+	program string
+	ca      *testcert.Authority
+	cert    testcert.Pair
+	members []*testproc.Member
+	metrics []string // the members' addresses for Prometheus
+}
+
+func startCluster(t *testing.T) *cluster {
+	dir, addrs := t.TempDir(), loopback.Addrs(t, 9)
+	c := &cluster{
+		program: filepath.Join(dir, "muster"), ca: testcert.New(t, "ca"),
+		members: testproc.Members(dir, addrs[:6], "n1", "n2", "n3"), metrics: addrs[6:],
+	}
+	c.cert = c.ca.Issue("member", -time.Hour, 30*24*time.Hour)
+	check(t, testproc.Build(t.Context(), root, c.program, "./cmd/muster"))
+	for i, m := range c.members {
+		c.start(t, i)
+		t.Cleanup(m.Kill)
+	}
+	return c
+}
+
+func (c *cluster) start(t *testing.T, i int) {
+	m := c.members[i]
+	check(t, m.Start(c.program, append(m.MusterArgs(c.members),
+		"--listen-metrics", c.metrics[i], "--metrics", "extensive", "--quota-backend-bytes", "8000000000",
+		"--peer-tls-cert", c.cert.Cert, "--peer-tls-key", c.cert.Key, "--peer-tls-ca", c.ca.File)...))
+}
+
+// sendRequests writes to and reads from the first member until the test ends.
+func (c *cluster) sendRequests(t *testing.T) {
+	var sender sync.WaitGroup
+	t.Cleanup(sender.Wait)
+	sender.Go(func() {
+		for ; t.Context().Err() == nil; time.Sleep(200 * time.Millisecond) {
+			for _, method := range []string{"put", "range"} {
+				if resp, err := client.Post("http://"+c.members[0].Client+"/v3/kv/"+method, "application/json", strings.NewReader(`{"key":"YQ=="}`)); err == nil {
+					resp.Body.Close()
+				}
+			}
+		}
+	})
+}
+
+// checkQueries checks that every selector and every panel in c finds series.
+func checkQueries(t *testing.T, p *prometheus, c contents, variables *strings.Replacer) {
+	for _, s := range c.selectors() {
+		p.finds(t, variables.Replace(reasonCodes.ReplaceAllString(s, ""))) // see TestAlertsUseKnownReasons
+	}
+	for _, panel := range c.panels {
+		for _, target := range panel.Targets {
+			p.finds(t, variables.Replace(target.Expr))
+		}
+	}
+}
+
+// checkLegends checks that the series of muster's panels have the labels that their legends show.
+func checkLegends(t *testing.T, p *prometheus, panels []panel) {
+	label := regexp.MustCompile(`\{\{(\w+)\}\}`)
+	for _, panel := range panels {
+		for _, target := range panel.Targets {
+			series := p.finds(t, musterVariables.Replace(target.Expr))[0].Metric
+			for _, m := range label.FindAllStringSubmatch(target.Legend, -1) {
+				if series[model.LabelName(m[1])] == "" {
+					t.Errorf("panel %q: %v has no label %s", panel.Title, series, m[1])
+				}
+			}
+		}
+	}
+}
+
+func TestAlertsAndDashboardsFollowTheCluster(t *testing.T) {
+	ours, etcds := load(t, alertsFile, dashboardFile), loadEtcdFiles(t)
+	c := startCluster(t)
+	p := startPrometheus(t, c.metrics, slices.Concat(ours.rules, etcds.rules))
+	shows := func(title string, value int) {
+		t.Helper()
+		i := slices.IndexFunc(ours.panels, func(p panel) bool { return p.Title == title })
+		p.finds(t, fmt.Sprintf("(%s) == %d", musterVariables.Replace(ours.panels[i].Targets[0].Expr), value))
+	}
+	etcdFires := func(alert string) {
+		t.Helper()
+		if len(etcds.rules) > 0 {
+			p.finds(t, fmt.Sprintf("ALERTS{alertname=%q}", alert))
+		}
+	}
+
+	t.Log("a healthy cluster fires no alert")
+	p.finds(t, "sum(etcd_server_has_leader) == 3")
+	c.sendRequests(t)
+	p.finds(t, "min(increase(etcd_mvcc_put_total[5m])) > 20")
+	checkEtcdSeries(t, p)
+	shows("Members down", 0)
+	shows("Failures tolerated", 1)
+	p.findsNothing(t, firing)
+
+	t.Log("one member is killed")
+	c.members[2].Kill()
+	p.finds(t, `ALERTS{alertname="MusterMemberDown", name="n3"}`)
+	p.finds(t, fmt.Sprintf(`ALERTS{alertname="MusterScrapeFailing", instance=%q}`, c.metrics[2]))
+	p.finds(t, `ALERTS{alertname="MusterQuorumAtRisk"}`)
+	p.findsNothing(t, `ALERTS{alertname=~"MusterNoLeader|MusterClusterDown"}`)
+	p.finds(t, `muster_peer_lag_entries{name="n3"} > 5`)
+	p.finds(t, "rate(etcd_network_peer_sent_failures_total[2m]) > 0.01") // etcd's sign of a member that is down
+	etcdFires("etcdMembersDown")
+	shows("Members down", 1)
+	shows("Failures tolerated", 0)
+
+	t.Log("every query finds series, now that there are alerts and reasons")
+	checkQueries(t, p, ours, musterVariables)
+	checkLegends(t, p, ours.panels)
+	checkQueries(t, p, etcds, etcdVariables)
+
+	t.Log("the quorum is lost")
+	c.members[1].Kill()
+	p.finds(t, `ALERTS{alertname="MusterNoLeader"}`)
+	etcdFires("etcdNoLeader")
+	etcdFires("etcdInsufficientMembers")
+
+	t.Log("the alerts end when the members are back")
+	c.start(t, 1)
+	c.start(t, 2)
+	shows("Failures tolerated", 1)
+	p.findsNothing(t, firing)
+
+	t.Log("a certificate is about to expire")
+	c.ca.Renew(c.cert, "member", -time.Hour, 24*time.Hour)
+	p.finds(t, `ALERTS{alertname="MusterCertificateExpiring", flag="peer-tls-cert"}`)
+
+	t.Log("all members are killed")
+	for _, m := range c.members {
+		m.Kill()
+	}
+	p.finds(t, `ALERTS{alertname="MusterClusterDown"}`)
+	for _, problem := range []string{"Evaluating rule failed", "Expanding alert template failed"} {
+		if strings.Contains(p.Output(), problem) {
+			t.Errorf("Prometheus logged %q:\n%s", problem, p.Output())
+		}
+	}
+}
