@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -48,7 +49,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if cfg.Network, err = cfg.PeerTLS.secure(cfg.Network); err != nil {
 		return nil, err
 	}
-	s := &starting{cfg: cfg, machine: machine, room: diskio.NewRoom()}
+	s := &starting{cfg: cfg, machine: machine, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
 	slow := time.AfterFunc(slowStart, func() {
 		cfg.Logger.Warn(fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart), "data_dir", cfg.DataDir)
 	})
@@ -70,6 +71,8 @@ type starting struct {
 	machine statemachine.Machine
 	room    *diskio.Room
 	closers []io.Closer // in the order in which they were opened
+
+	timeline *timeline.Timeline // nil unless the server traces requests
 }
 
 // undo closes everything that Start has opened, after Start has failed.
@@ -164,7 +167,7 @@ func (s *starting) open(dir *datadir.Dir) (node.Config, error) {
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes, Owned: []io.Closer{dir},
 		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DataDir: dir.Path(), DiskSpace: diskSpace(cfg, dir), Room: s.room,
-		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip,
+		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
 	}, nil
 }
 

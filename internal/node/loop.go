@@ -42,6 +42,7 @@ func (n *Node) loop() {
 		n.read(in.reads)
 		n.in.recycle(in)
 		n.m.Drive()
+		n.recordConfirmedReads()
 		if ticked {
 			n.m.AfterTick()
 		}

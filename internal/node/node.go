@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/timeline"
 )
 
 // Config configures a node. All fields must be valid. The node closes the fields whose
@@ -42,6 +43,7 @@ type Config struct {
 	OnEvent   func(event.Event) // called for each event, one after another; may be nil
 
 	OnRoundTrip func(to cluster.NodeID, took time.Duration) // see transport.Config.RoundTrip
+	Timeline    *timeline.Timeline                          // receives the times of writes and applies, for traces; may be nil
 
 	// Answer handles the requests that other members send with Ask. If it is nil, the
 	// requests are refused. See muster.Config.
@@ -104,6 +106,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.m = m
 	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
+	n.recordIndexes(a)
 	n.discover() // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
 	n.wg.Go(n.loop)

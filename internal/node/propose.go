@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -19,6 +20,7 @@ type proposal struct {
 	done     chan struct{}
 	result   statemachine.Result
 	err      error
+	traced   *timeline.Request // nil if the proposal is not traced
 }
 
 // Finish delivers the result to the goroutine that waits for the proposal. It must be
@@ -80,7 +82,7 @@ var errRejected = fmt.Errorf("%w: leadership moved", ErrNotLeader)
 
 func (n *Node) proposeOnce(ctx context.Context, cmd []byte) (statemachine.Result, error) {
 	p := n.proposals.get()
-	p.cmd = cmd
+	p.cmd, p.traced = cmd, n.tracedRequest(ctx)
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
 		return nil, n.stoppedErr()
 	}

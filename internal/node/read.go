@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"fmt"
+
+	"github.com/musterhq/muster/internal/timeline"
 )
 
 // read is a linearizable read whose caller waits.
@@ -10,6 +12,8 @@ type read struct {
 	done  chan struct{}
 	index uint64
 	err   error
+
+	traced *timeline.Request // nil if the read is not traced
 
 	// Owned by the event loop.
 	token    uint64 // 0: not passed to the member
@@ -31,6 +35,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if !ok {
 		r = &read{done: make(chan struct{}, 1)}
 	}
+	r.traced = n.tracedRequest(ctx)
 	if !n.in.put(func(in *inputs) { in.reads = append(in.reads, r) }) {
 		return 0, n.stoppedErr()
 	}

@@ -41,7 +41,10 @@ func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 func (b *runtime) Append(j member.AppendJob) { b.appends.put(j) }
 
 // Apply implements member.Workers.
-func (b *runtime) Apply(j member.ApplyJob) { b.applies.put(j) }
+func (b *runtime) Apply(j member.ApplyJob) {
+	(*Node)(b).recordCommit(j)
+	b.applies.put(j)
+}
 
 // Later implements member.Workers.
 func (b *runtime) Later(work, done func()) {

@@ -16,12 +16,14 @@ func (n *Node) appender() {
 		}
 		for len(jobs) > 0 {
 			n.writing.start()
+			start := n.stepStart()
 			written, err := w.RunBatch(jobs)
 			n.writing.stop()
 			if err != nil {
 				n.fail(err)
 				return
 			}
+			n.recordWrites(jobs[:written], start)
 			n.in.put(func(in *inputs) { in.appended = append(in.appended, jobs[:written]...) })
 			jobs = jobs[written:]
 		}
@@ -57,11 +59,13 @@ func (n *Node) applier(a *member.Applier) {
 			return
 		}
 		for len(jobs) > 0 {
+			start := n.stepStart()
 			applied, done, err := a.RunBatch(jobs)
 			if err != nil {
 				n.fail(err)
 				return
 			}
+			n.recordApplies(jobs[:applied], start)
 			n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })
 			jobs = jobs[applied:]
 		}

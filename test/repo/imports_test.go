@@ -19,6 +19,7 @@ var allowed = []struct {
 	{0, "internal/storage/backup", ""},
 	{0, "internal/address", ""},
 	{0, "internal/textfile", ""},
+	{0, "internal/timeline", ""},
 	{0, "internal/testkit/history", ""}, // for tests and the simulator
 	{0, "internal/testkit/loopback", ""},
 	{0, "internal/testkit/race", ""}, // for tests
@@ -52,6 +53,7 @@ var allowed = []struct {
 	{2, "internal/migration/record", "internal/storage/etcdsnap"},
 	{3, "kv", "statemachine internal/migration/record internal/storage/etcdsnap internal/storage/fsys internal/storage/backup internal/storage/diskio kv/internal/auth kv/internal/mvcc kv/internal/watch"},
 	{1, "server/internal/lockapi", ""},
+	{1, "server/internal/tracing", "cluster statemachine internal/timeline"},
 	{4, "internal/lessor", "cluster statemachine kv"},
 	{0, "server/internal/gateway", ""},
 	{0, "server/internal/listener", ""},
@@ -60,24 +62,24 @@ var allowed = []struct {
 	{4, "server/internal/compaction", "cluster statemachine kv"},
 	{4, "server/internal/console", "cluster kv"},
 	{4, "server/internal/hashcheck", "cluster kv"},
-	{4, "server/internal/metrics", "cluster event kv server/internal/listener"},
+	{4, "server/internal/metrics", "cluster event kv server/internal/listener internal/network/certs internal/storage/fsys"},
 
 	{3, "discovery/spec", "discovery discovery/internal/look discovery/dns discovery/file discovery/multicast"},
 	{4, "internal/core/replica", "cluster event internal/network/wire internal/core/formation internal/core/membership internal/diagnose"},
 
 	{5, "internal/node/member", "cluster event statemachine internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/diagnose"},
 
-	{6, "internal/node", "cluster discovery event statemachine internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/replica internal/node/member internal/diagnose"},
+	{6, "internal/node", "cluster discovery event statemachine internal/timeline internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/replica internal/node/member internal/diagnose"},
 
 	{6, "internal/storage/recovery", "cluster internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/replica internal/node/member internal/storage/fsys"},
 
 	{7, "internal/testkit/sim", "cluster event statemachine kv internal/lessor internal/testkit/crashfs internal/testkit/history internal/network/wire internal/storage/fsys internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/node/member internal/storage/recovery"},
 
-	{7, ".", "cluster discovery internal/address event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
+	{7, ".", "cluster discovery internal/address internal/timeline event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
 
 	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs internal/storage/diskio internal/storage/etcdsnap internal/migration/record kv"},
 	{8, "internal/migration", ". cluster statemachine internal/migration/record internal/storage/etcdsnap kv"},
-	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/migration internal/migration/record internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose internal/storage/fsys server/internal/compaction server/internal/console server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota"},
+	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/migration internal/migration/record internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose internal/storage/fsys server/internal/compaction server/internal/console server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota server/internal/tracing internal/timeline"},
 	{8, "mustertest", ". cluster event statemachine internal/network/transport"},
 
 	{0, "cmd/muster/internal/systemd", ""},
@@ -142,6 +144,18 @@ func TestNoEtcdClientOutsideTests(t *testing.T) {
 		for _, i := range p.imports {
 			if strings.HasPrefix(i.path, "go.etcd.io/etcd/client/") {
 				t.Errorf("%s: %s imports %s outside a test", i.at, p.path, i.path)
+			}
+		}
+	}
+}
+
+// TestOnlyTheServerLinksOpenTelemetry: programs that embed the library don't pay for traces.
+func TestOnlyTheServerLinksOpenTelemetry(t *testing.T) {
+	t.Chdir(root)
+	for _, p := range parseTree(t) {
+		for _, i := range p.imports {
+			if p.path != "server/internal/tracing" && strings.HasPrefix(i.path, "go.opentelemetry.io/") {
+				t.Errorf("%s: %s imports %s", i.at, p.path, i.path)
 			}
 		}
 	}

@@ -42,6 +42,16 @@ func (r *Replica) CancelRead(token uint64) {
 	}
 }
 
+// ConfirmedReads calls f for each read that has received its read index, and waits until
+// this member has applied that index.
+func (r *Replica) ConfirmedReads(f func(token, index uint64)) {
+	for _, c := range r.reads.confirmed {
+		for _, token := range c.tokens {
+			f(token, c.index)
+		}
+	}
+}
+
 // issueReads sends a ReadIndex request for the next batch of reads, or resends the
 // request for the current batch if a retry is due.
 func (r *Replica) issueReads() {

@@ -91,6 +91,10 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 	return n, a.done, a.apply()
 }
 
+// Through returns the index of the last entry that the applier got. During a call of
+// TakeWaiter, that entry holds the command.
+func (a *Applier) Through() uint64 { return a.through }
+
 // Unfinished returns the callers that wait for commands of a batch that failed.
 func (a *Applier) Unfinished() []Waiter { return a.waiters }
 

@@ -204,6 +204,9 @@ func (m *Member) Drive() {
 	}
 }
 
+// ConfirmedReads calls [replica.Replica.ConfirmedReads]. The node must be in a cluster.
+func (m *Member) ConfirmedReads(f func(token, index uint64)) { m.rep.ConfirmedReads(f) }
+
 // carryOut carries out the effects of the replica. It returns true if some work
 // completed synchronously, in which case the replica may have new effects.
 func (m *Member) carryOut(eff replica.Effects) (more bool) {

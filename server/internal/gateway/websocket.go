@@ -171,7 +171,7 @@ func asPost(r *http.Request, body *socketBody) *http.Request {
 	if c, err := r.Cookie("token"); err == nil {
 		h.Set("Authorization", "Bearer "+c.Value)
 	}
-	for _, name := range []string{"Origin", "Referer"} {
+	for _, name := range []string{"Origin", "Referer", "Grpc-Metadata-Traceparent", "Grpc-Metadata-Tracestate"} {
 		if v := r.Header.Get(name); v != "" {
 			h.Set(name, v)
 		}
