@@ -86,7 +86,7 @@ find each other, form a cluster, and replace members that fail.
 		SilenceUsage:  true,
 	}
 	root.SetFlagErrorFunc(suggestFlag)
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
+	root.SetUsageFunc(printUsage)
 	serve, restore := a.serveCommand(), a.restoreCommand()
 	if container.Inside(a.env) {
 		a.adaptToImage(serve, restore)
