@@ -14,13 +14,10 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/logging"
+	"github.com/musterhq/muster/cmd/muster/internal/memory"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/server"
 )
-
-// heapLimit plus the size of the cache is the default of GOMEMLIMIT. Above it, Go collects
-// garbage more often. Otherwise the memory of several large requests in a row adds up.
-const heapLimit = 1 << 30
 
 func (a *app) serveCommand() *cobra.Command {
 	var helpAll bool
@@ -80,7 +77,12 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	}
 	log = log.With("node", cfg.Node.Name)
 	if a.env["GOMEMLIMIT"] == "" {
-		debug.SetMemoryLimit(heapLimit + cfg.CacheBytes)
+		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if a.env["GOGC"] == "" {
+		memory.TuneGC(ctx)
 	}
 	cfg.Fatal = func(err error) {
 		log.Error("the store failed", "err", err)
@@ -106,8 +108,6 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	}
 	running.Store(srv)
 	log.Info("node started", "addr", srv.PeerAddr(), "client_addr", srv.ClientAddr(), "data_dir", cfg.Node.DataDir)
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	go manager.KeepAlive(ctx, aliveness(srv.Alive, func() { tryWrite(cfg.Node.DataDir) }))
 	reporting, endReports := context.WithCancel(ctx)
 	defer endReports()

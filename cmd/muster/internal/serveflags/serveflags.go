@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/cmd/muster/internal/memory"
 	"github.com/musterhq/muster/discovery/spec"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/server"
@@ -189,7 +190,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	set.StringVar(&f.compaction.mode, "auto-compaction-mode", "periodic", "what --auto-compaction-retention counts: periodic for time, or revision for revisions")
 	set.StringVar(&f.compaction.retention, "auto-compaction-retention", "0", "how much history to keep: a duration such as 30m (without a unit: hours) or a number of revisions; 0 keeps everything until a client compacts it")
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "", "directory in which snapshots for clients are prepared; needs up to three times the size of the data (default: inside the data directory)")
-	set.Int64Var(&f.server.CacheBytes, "cache-bytes", 128<<20, "how many bytes of the store to cache in memory")
+	set.Int64Var(&f.server.CacheBytes, "cache-bytes", memory.CgroupLimit().CacheBytes(128<<20), "how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
 }
 
 func (f *Flags) registerTiming(set *pflag.FlagSet) {

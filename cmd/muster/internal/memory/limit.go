@@ -1,0 +1,72 @@
+// Package memory fits the server to the memory that it may use: it reads the limit of
+// the process's control group, and configures Go's garbage collector.
+package memory
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Limit is the number of bytes that the process may use. Zero means no limit.
+type Limit int64
+
+// CgroupLimit returns the memory limit that Linux control groups set for this process,
+// for example for a container or a systemd service.
+func CgroupLimit() Limit { return cgroupLimit(os.DirFS("/")) }
+
+// cgroupLimit returns the lowest limit of the process's control group and its ancestors;
+// see cgroups(7). A container may see only its own group, mounted in place of the root.
+func cgroupLimit(root fs.FS) (lowest Limit) {
+	groups, _ := fs.ReadFile(root, "proc/self/cgroup") // only Linux has the file
+	for line := range strings.Lines(string(groups)) {
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
+		controllers, group, _ := strings.Cut(rest, ":")
+		mount, files := "sys/fs/cgroup", []string{"memory.max", "memory.high"}
+		if slices.Contains(strings.Split(controllers, ","), "memory") { // version 1
+			mount, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
+		} else if controllers != "" {
+			continue
+		}
+		for dir := path.Join(mount, group); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
+			for _, file := range files {
+				if l := readLimit(root, path.Join(dir, file)); l > 0 && (lowest == 0 || l < lowest) {
+					lowest = l
+				}
+			}
+		}
+	}
+	return lowest
+}
+
+func readLimit(root fs.FS, file string) Limit {
+	text, _ := fs.ReadFile(root, file) // a missing file sets no limit
+	n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil || n >= 1<<62 { // without a limit, version 2 has "max" and version 1 a huge number
+		return 0
+	}
+	return Limit(n)
+}
+
+// CacheBytes returns the size of the store's cache: the usual size, but at most an eighth
+// of the limit.
+func (l Limit) CacheBytes(usual int64) int64 {
+	if l == 0 {
+		return usual
+	}
+	return max(min(usual, int64(l)/8), 1<<20)
+}
+
+// GoLimit returns the default of GOMEMLIMIT, above which Go collects garbage more often.
+// Without it, the garbage of several large requests in a row adds up. It leaves a quarter
+// of the limit for memory that Go does not manage.
+func (l Limit) GoLimit(cacheBytes int64) int64 {
+	const forRequests = 1 << 30
+	if l == 0 {
+		return cacheBytes + forRequests
+	}
+	return min(cacheBytes+forRequests, int64(l)/4*3)
+}

@@ -1,0 +1,69 @@
+package memory
+
+import (
+	"runtime"
+	"runtime/metrics"
+	"testing"
+	"testing/fstest"
+	"time"
+)
+
+func TestCgroupLimit(t *testing.T) {
+	for name, c := range map[string]struct {
+		groups string
+		files  map[string]string // below /sys/fs/cgroup
+		want   Limit
+	}{
+		"not Linux": {},
+		"container": {"0::/\n", map[string]string{"memory.max": "5000\n"}, 5000},
+		"no limit":  {"0::/\n", map[string]string{"memory.max": "max\n", "memory.high": "max\n"}, 0},
+		"service": {"0::/system.slice/muster.service\n", map[string]string{
+			"system.slice/muster.service/memory.max": "5000\n", "system.slice/muster.service/memory.high": "4000\n",
+		}, 4000},
+		"lower limit of an ancestor": {"0::/a/b:c\n", map[string]string{"a/b:c/memory.max": "5000\n", "a/memory.max": "3000\n"}, 3000},
+		"container with version 1": {"5:cpu,cpuacct:/x\n4:memory:/docker/1f\n0::/\n", map[string]string{
+			"memory/memory.limit_in_bytes": "5000\n", "x/memory.max": "1\n",
+		}, 5000},
+		"no limit with version 1":     {"4:memory:/\n", map[string]string{"memory/memory.limit_in_bytes": "9223372036854771712\n"}, 0},
+		"group outside the namespace": {"0::/../other\n", map[string]string{"memory.max": "5000\n"}, 0},
+	} {
+		root := fstest.MapFS{"proc/self/cgroup": {Data: []byte(c.groups)}}
+		for file, text := range c.files {
+			root["sys/fs/cgroup/"+file] = &fstest.MapFile{Data: []byte(text)}
+		}
+		if got := cgroupLimit(root); got != c.want {
+			t.Errorf("%s: limit %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestSizesFitTheLimit(t *testing.T) {
+	for _, c := range []struct{ limit, cache, goLimit int64 }{ // MiB
+		{0, 128, 1152}, {8192, 128, 1152}, {1024, 128, 768}, {256, 32, 192}, {4, 1, 3},
+	} {
+		l := Limit(c.limit << 20)
+		cache := l.CacheBytes(128 << 20)
+		if goLimit := l.GoLimit(cache); cache>>20 != c.cache || goLimit>>20 != c.goLimit {
+			t.Errorf("cache %d MiB and GOMEMLIMIT %d MiB, want %+v", cache>>20, goLimit>>20, c)
+		}
+	}
+}
+
+func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
+	TuneGC(t.Context())
+	expect := func(heap any, want uint64) {
+		t.Helper()
+		defer runtime.KeepAlive(heap)
+		gogc := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+		for range 500 {
+			runtime.GC()
+			time.Sleep(10 * time.Millisecond)
+			if metrics.Read(gogc); gogc[0].Value.Uint64() >= want*4/5 && gogc[0].Value.Uint64() <= want*5/4 {
+				return
+			}
+		}
+		t.Fatalf("with a %T on the heap, GOGC is %d, want about %d", heap, gogc[0].Value.Uint64(), want)
+	}
+	expect(make([]byte, 64<<20), minPercent)
+	expect(make([]*int, 8<<20), maxPercent)
+}
