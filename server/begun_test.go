@@ -25,3 +25,18 @@ func TestStreamsWithoutALeader(t *testing.T) {
 		t.Errorf("ended with %q, want %q", got, want)
 	}
 }
+
+func TestFirstSerializableReadNeedsNoQuorum(t *testing.T) {
+	x := startTrio(t)
+	last := x.servers[0]
+	<-last.begun
+	for _, s := range x.servers[1:] {
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	client := pb.NewKVClient(dialGRPC(t, last.ClientAddr()))
+	if _, err := client.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
+		t.Errorf("serializable read: %v", err)
+	}
+}

@@ -77,6 +77,7 @@ func (s *Server) newGRPC() *grpc.Server {
 // awaitReady closes the channel s.begun when the member is ready for the first time.
 func (s *Server) awaitReady() {
 	if s.node.Ready(s.background) == nil {
+		s.api.SetCaughtUp()
 		close(s.begun)
 	}
 }

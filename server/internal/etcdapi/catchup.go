@@ -26,6 +26,10 @@ const (
 // cluster, or has not received anything since it was added.
 func isEmpty(st *cluster.Status) bool { return st.ClusterID.IsZero() || st.Applied == 0 }
 
+// SetCaughtUp records that this member has caught up with a leader since it was started.
+// From then on, serializable reads and watches need no quorum.
+func (s *Server) SetCaughtUp() { s.caughtUp.Store(true) }
+
 // catchUp waits until the state of this member is as recent as required. It returns the
 // node's errors without converting them to gRPC errors.
 func (s *Server) catchUp(ctx context.Context, required freshness) error {
