@@ -19,6 +19,7 @@ func (n *Node) Status() *cluster.Status {
 	s.Applied, s.Committed = n.live.applied.Load(), n.live.committed.Load()
 	s.Committed = max(s.Committed, s.Applied)
 	s.Last = max(s.Last, s.Committed)
+	s.Pending = n.waiters.count()
 	select {
 	case <-n.ctx.Done():
 		s.State = "stopped"

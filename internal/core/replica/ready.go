@@ -24,8 +24,8 @@ func (r *Replica) Effects() Effects {
 	r.releaseReads()
 	if r.confirming == 0 {
 		r.out.Send = r.sends.take()
-		r.notices.markDeferrable(r.out.Send)
 	}
+	r.notices.markDeferrable(r.out.Send)
 	if r.storage.wanted {
 		r.out.TakeSnapshot = true
 	}
@@ -110,8 +110,8 @@ func (r *Replica) confirmsConfChange(rd raft.Ready) bool {
 	if len(r.confs) == n && !slices.ContainsFunc(rd.CommittedEntries, isConfChange) {
 		return false
 	}
-	r.confirming++
 	r.notices.confCommit = commit
+	r.confirming++
 	return true
 }
 

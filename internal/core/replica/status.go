@@ -26,7 +26,7 @@ func (r *Replica) Status() cluster.Status {
 		State:     stateName(r.basic.RaftState),
 		Committed: r.basic.GetCommit(), Applied: r.applied,
 		First: r.storage.log.FirstIndex(), Last: r.last,
-		Joint: r.joint(), Pending: len(r.proposals.waiting), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
+		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
 	}
 	progress := r.progress()
 	for _, m := range r.membership.Members {
