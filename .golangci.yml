@@ -3,7 +3,8 @@
 version: "2"
 
 run:
-  timeout: 5m
+  timeout: 20m
+  build-tags: [deploy]
 
 linters:
   default: none

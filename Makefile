@@ -1,9 +1,11 @@
-# `make help` lists the targets. Everything that is checked is checked by
-# `make check`, which is what .ci/run calls.
+# `make help` lists the targets. `make check` needs only Go. `make check-deploy` also
+# needs root and the programs of .ci/install. .ci/run calls both.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+
+export PATH := $(CURDIR)/bin/tools/bin:$(PATH)
 
 GO ?= go
 # Inputs for each target. A count and no time: when its time is up, Go 1.26 may
@@ -48,15 +50,17 @@ race: ## run the tests under the race detector, where it can find something
 # Kubernetes' libraries are built with -trimpath wherever they are needed, so that
 # they are built once (see test/etcd/kubernetes).
 .PHONY: vet
-vet: ## go vet, here, in bench/ and in test/etcd/
-	$(GO) vet ./...
+vet: ## go vet, here and in the other modules
+	$(GO) vet -tags deploy ./...
+	cd tools/release && $(GO) vet ./...
 	cd bench && $(GO) vet ./...
 	cd test/etcd && $(GO) vet ./...
 	cd test/etcd/kubernetes && GOFLAGS=-trimpath $(GO) vet ./...
 
 .PHONY: lint
-lint: bin/golangci-lint ## run the linters of .golangci.yml, here, in bench/ and in test/etcd/
+lint: bin/golangci-lint ## run the linters of .golangci.yml, here and in the other modules
 	bin/golangci-lint run ./...
+	cd tools/release && ../../bin/golangci-lint run --config ../../.golangci.yml ./...
 	cd bench && ../bin/golangci-lint run --config ../.golangci.yml ./...
 	cd test/etcd && ../../bin/golangci-lint run --config ../../.golangci.yml ./...
 	cd test/etcd/kubernetes && GOFLAGS=-trimpath ../../../bin/golangci-lint run --config ../../../.golangci.yml ./...
@@ -165,6 +169,40 @@ check-search: ## the part of `make check` that computes all the time, at low pri
 	nice $(MAKE) --no-print-directory sim
 	nice $(MAKE) --no-print-directory explore
 
+.PHONY: release
+release: ## build all files of a release in dist/ (needs goreleaser, syft and helm; QUICK=1 builds only linux/amd64)
+	tools/release/build
+
+.PHONY: publish
+publish: ## publish dist/ for the tag of this version (needs crane, helm and gh)
+	tools/release/publish
+
+# These tests run other programs, whose inputs Go's test cache does not see.
+DEPLOY_TEST := $(GO) test -tags deploy -vet=off -count 1 -timeout 30m
+
+.PHONY: manifests
+manifests: ## generate the plain manifests, and the chart's version and monitoring files
+	$(DEPLOY_TEST) ./test/deploy/chart -run Generated -update
+
+.PHONY: release-test
+release-test: release ## install and run the release under systemd and Podman (needs root)
+	$(DEPLOY_TEST) ./test/deploy/release
+
+.PHONY: chart-test
+chart-test: ## test the Helm chart against a Kubernetes control plane (needs root)
+	$(DEPLOY_TEST) ./test/deploy/chart
+
+.PHONY: monitoring-test
+monitoring-test: ## test the alerts and the dashboard with Prometheus
+	$(DEPLOY_TEST) ./test/deploy/monitoring
+
+.PHONY: console-test
+console-test: ## check the console's types, and test it in Chromium
+	cd test/console && npm ci --no-audit --no-fund && npm test
+
+.PHONY: check-deploy
+check-deploy: console-test monitoring-test chart-test release-test ## the four targets above
+
 .PHONY: bench-etcd
 bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h tells more)
 	cd bench && $(GO) run ./etcd $(BENCH)
@@ -179,4 +217,4 @@ bench-scale: ## one member with much data: restart, memory, streams, deletes (BE
 
 .PHONY: clean
 clean: ## remove what was built
-	rm -rf bin
+	rm -rf bin dist
