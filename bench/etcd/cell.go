@@ -84,7 +84,7 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 		return err
 	}
 	sample.Window, err = measure.Run(ctx, measure.Plan{
-		Workers: workers, WarmUp: s.warmUp, Duration: s.duration, Timeout: opTimeout, Before: j.before,
+		Workers: workers, WarmUp: s.warmUp, Duration: s.duration, Ops: l.ops, Timeout: opTimeout, Before: j.before,
 	}, counted, srv.usage)
 	if err != nil {
 		return err

@@ -27,6 +27,7 @@ type load struct {
 	unit    string // what an operation is, in the plural
 	targets []string
 	clients []int // nil: those of the flag -clients
+	ops     int64 // number of operations to measure; 0: as many as fit into -duration
 	// start prepares the load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
 }

@@ -13,6 +13,7 @@ type Plan struct {
 	Workers  int
 	WarmUp   time.Duration // load that isn't counted, before Duration
 	Duration time.Duration // the measured window
+	Ops      int64         // if not 0, the window has no warm-up and ends after this many operations
 	Timeout  time.Duration // of one operation
 	Before   Do            // called before each operation, and not timed; may be nil
 }
@@ -36,18 +37,45 @@ func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Windo
 		workers  = make([]worker, p.Workers)
 		wg       sync.WaitGroup
 	)
+	waitForEnd := func() error { return pause(ctx, p.Duration) }
+	if p.Ops > 0 {
+		p.WarmUp = 0
+		do, waitForEnd = countOps(ctx, do, p.Ops)
+	}
 	for i := range workers {
 		w := &workers[i]
 		w.took = make([]time.Duration, 0, 1024)
 		wg.Go(func() { w.loop(ctx, stop, &counting, p, i, do) })
 	}
-	window, err := observe(ctx, p, &counting, usage)
+	window, err := observe(ctx, p.WarmUp, waitForEnd, &counting, usage)
 	close(stop)
 	wg.Wait()
 	if err != nil {
 		return Window{}, err
 	}
 	return collect(workers, window), nil
+}
+
+// countOps wraps do. The function wait returns when the wrapper has finished total
+// operations, or when ctx ends.
+func countOps(ctx context.Context, do Do, total int64) (counted Do, wait func() error) {
+	var finished atomic.Int64
+	reached := make(chan struct{})
+	counted = func(ctx context.Context, worker, n int) error {
+		err := do(ctx, worker, n)
+		if finished.Add(1) == total {
+			close(reached)
+		}
+		return err
+	}
+	return counted, func() error {
+		select {
+		case <-reached:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // edges holds the resource usage at the start and at the end of the measured period.
@@ -57,10 +85,10 @@ type edges struct {
 	ownCPUBefore, ownCPUAfter time.Duration
 }
 
-// observe waits for the warm-up, sets counting to true for p.Duration, and returns the
-// resource usage before and after that period.
-func observe(ctx context.Context, p Plan, counting *atomic.Bool, usage func() (Usage, error)) (e edges, err error) {
-	if err = pause(ctx, p.WarmUp); err != nil {
+// observe waits for the warm-up, sets counting to true until waitForEnd returns, and
+// returns the resource usage before and after that period.
+func observe(ctx context.Context, warmUp time.Duration, waitForEnd func() error, counting *atomic.Bool, usage func() (Usage, error)) (e edges, err error) {
+	if err = pause(ctx, warmUp); err != nil {
 		return
 	}
 	if e.before, e.ownCPUBefore, err = readUsage(usage); err != nil {
@@ -68,7 +96,7 @@ func observe(ctx context.Context, p Plan, counting *atomic.Bool, usage func() (U
 	}
 	begin := time.Now()
 	counting.Store(true)
-	err = pause(ctx, p.Duration)
+	err = waitForEnd()
 	counting.Store(false)
 	e.length = time.Since(begin)
 	if err != nil {
