@@ -38,6 +38,16 @@ func TestCommand(t *testing.T) {
 	}
 }
 
+// Release 0.1.0 ignores these variables. An upgrade must not enable authentication or
+// select another data directory.
+func TestBitnamiVariablesHaveNoEffectOutsideTheImage(t *testing.T) {
+	const env = "ETCD_ROOT_PASSWORD=p ETCD_CFG_DATA_DIR=d ETCD_CFG_UNKNOWN=x ETCD_NAME_FILE=missing ALLOW_NONE_AUTHENTICATION=no"
+	s, err := EtcdSettings(environment(env), func(string) bool { return true })
+	if err != nil || !maps.Equal(s.Env, environment(env)) || s.RootPassword != "" || s.WorkDir != "" {
+		t.Errorf("got %+v, %v; want only the unchanged variables", s, err)
+	}
+}
+
 func TestEtcdSettings(t *testing.T) {
 	t.Chdir(t.TempDir())
 	os.WriteFile("secret", []byte("\ufeffa b\r\n"), 0o600)
@@ -53,9 +63,8 @@ func TestEtcdSettings(t *testing.T) {
 		{env: open + "ETCD_ROOT_PASSWORD=p", want: open + defaults, password: "p"},
 		{env: image + "ETCD_ROOT_PASSWORD_FILE=secret", want: image + defaults, password: "a b"},
 		{env: open + "ETCD_LISTEN_CLIENT_URLS=u", volume: home, want: open + "ETCD_LISTEN_CLIENT_URLS=u"},
-		{env: "ETCD_ROOT_PASSWORD=p", password: "p"},
-		{env: "ETCD_CFG_CLIENT_CERT_FILE=c ETCD_CFG_CLIENT_CERT_AUTH=true", want: "ETCD_CERT_FILE=c ETCD_CLIENT_CERT_AUTH=true"},
-		{env: "ETCD_CFG_CA_FILE=c", err: "not a setting"},
+		{env: image + "ETCD_CFG_CLIENT_CERT_FILE=c ETCD_CFG_CLIENT_CERT_AUTH=true", want: image + "ETCD_CERT_FILE=c ETCD_CLIENT_CERT_AUTH=true"},
+		{env: image + "ETCD_CFG_CA_FILE=c", err: "not a setting"},
 		{env: open + "ETCD_ROOT_PASSWORD_FILE=missing", err: "missing"},
 		{env: open + "ETCD_ROOT_PASSWORD_FILE=empty", err: "is empty"},
 		{env: open + "ETCD_START_FROM_SNAPSHOT=yes", err: "muster restore"},

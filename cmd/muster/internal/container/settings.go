@@ -33,20 +33,19 @@ type Settings struct {
 	Notes        []string // for the log
 }
 
-// EtcdSettings translates the variables of Bitnami's image into those of etcd. Inside
-// muster's image, it also applies the defaults of the image that is being replaced.
+// EtcdSettings translates the variables of Bitnami's image into those of etcd, and applies
+// the defaults of the image that is being replaced. Outside muster's image, it changes nothing.
 // The function mounted reports whether a directory is a volume.
 func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settings, error) {
-	s := &Settings{Env: map[string]string{}}
-	maps.Copy(s.Env, env)
+	s := &Settings{Env: maps.Clone(env)}
+	if !Inside(env) {
+		return s, nil
+	}
 	if err := errors.Join(s.readFiles(), s.renameCfg()); err != nil {
 		return nil, err
 	}
 	_, hasPassword := s.Env[rootPassword]
 	s.RootPassword = s.take(rootPassword)
-	if !Inside(env) {
-		return s, nil
-	}
 	hasVolume := slices.ContainsFunc([]string{"/bitnami", bitnamiVolume, bitnamiData}, mounted)
 	if _, hasAllowNone := s.Env[allowNone]; hasAllowNone || hasPassword || hasVolume {
 		if err := s.checkBitnami(); err != nil {
