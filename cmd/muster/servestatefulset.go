@@ -37,9 +37,8 @@ func (a *app) serveStatefulSet(ctx context.Context, cfg server.Config, zoneLabel
 			return nil
 		}
 		if removed {
-			log.Info("deleting the data of the removed member, to join as a new one")
-			if err := pod.DiscardData(); err != nil {
-				return fmt.Errorf("delete the data of the removed member: %w", err)
+			if err := pod.SetDataAside(); err != nil {
+				return fmt.Errorf("rename the data directory of the removed member: %w", err)
 			}
 		}
 		cfg.Node = pod.Config(settings)

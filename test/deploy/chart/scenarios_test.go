@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -77,6 +78,20 @@ func (r *release) awaitReason(name, code string) {
 	})
 }
 
+// awaitSetAside waits until the volume of the named pod has n directories of removed members.
+func (r *release) awaitSetAside(name string, n int) {
+	r.t.Helper()
+	var claim struct{ Metadata metadata }
+	check(r.t, r.k.call("GET", "/api/v1/namespaces/"+r.namespace+"/persistentvolumeclaims/data-"+name, "", &claim))
+	eventually(r.t, func() error {
+		dirs, err := filepath.Glob(filepath.Join(r.k.dir, claim.Metadata.UID, "data.removed-*"))
+		if err == nil && len(dirs) != n {
+			err = fmt.Errorf("%s has the directories %q of removed members, want %d", name, dirs, n)
+		}
+		return err
+	})
+}
+
 func helmScales(t *testing.T, r *release) {
 	r.helm("replicas=3")
 	zones := map[string]bool{}
@@ -93,6 +108,7 @@ func helmScales(t *testing.T, r *release) {
 		t.Errorf("%d pods were started, want 5: scaling must restart none", n)
 	}
 	r.change(5, 5, func() { r.helm("replicas=5") }) // with the volumes of the removed members
+	r.awaitSetAside("muster-4", 0)
 	r.change(3, 3, func() { r.helm("replicas=3,config.max-txn-ops=256") })
 }
 
@@ -109,6 +125,12 @@ func kubectlScales(_ *testing.T, r *release) {
 	r.settle(3, 3)
 	r.muster("transfer", "muster-2")
 	r.change(1, 1, func() { r.scale(1) })
+
+	// After the loss of the only member, the removed members have the last copies of the data.
+	r.wipe("muster-0")
+	r.scale(3)
+	r.awaitReason("muster-1", "no_cluster_found")
+	r.awaitSetAside("muster-1", 1)
 }
 
 func wipedPods(t *testing.T, r *release) {

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -137,22 +138,29 @@ func (p *Pod) Config(s Settings) muster.Config {
 	return cfg
 }
 
-// DiscardData deletes the data directory of a member that was removed, so that the pod can
-// join as a new member. It renames the directory first, because no node starts on a
-// directory that is partly deleted.
-func (p *Pod) DiscardData() error {
-	dir := filepath.Clean(p.base.DataDir)
-	old := dir + ".removed"
-	if err := os.RemoveAll(old); err != nil {
+// SetDataAside renames the data directory of a member that was removed, so that the pod can
+// join as a new member. The directory may be the last copy of the data, so [Pod.Run] deletes
+// it only after the pod has joined the same generation of the same cluster.
+func (p *Pod) SetDataAside() error {
+	old, err := muster.Inspect(p.base.DataDir)
+	if err != nil {
 		return err
 	}
-	if err := os.Rename(dir, old); err != nil {
+	aside := p.asideDir(old.ClusterID, old.Generation)
+	// If that directory exists, the pod has joined the same cluster since it was set aside.
+	if err := os.RemoveAll(aside); err != nil {
 		return err
 	}
-	if err := fsys.SyncDir(fsys.OS, filepath.Dir(dir)); err != nil {
+	if err := os.Rename(p.base.DataDir, aside); err != nil {
 		return err
 	}
-	return os.RemoveAll(old)
+	p.log.Info("joining as a new member; the data of the removed member is kept until this pod is in the same cluster again", "dir", aside)
+	return fsys.SyncDir(fsys.OS, filepath.Dir(aside))
+}
+
+// asideDir returns the directory for the data of a member that was removed from the given cluster.
+func (p *Pod) asideDir(id cluster.ClusterID, generation uint64) string {
+	return fmt.Sprintf("%s.removed-%s-%d", filepath.Clean(p.base.DataDir), id, generation)
 }
 
 // sleep waits for d or until ctx ends.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -51,6 +52,7 @@ func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 				if _, _, err = p.fillSecret(ctx, st.ClusterID.String(), s.token); err == nil {
 					recorded = time.Now()
 				}
+				err = errors.Join(err, os.RemoveAll(p.asideDir(st.ClusterID, st.Generation))) // see SetDataAside
 			}
 			err = errors.Join(err, p.shrink(ctx, m))
 		}

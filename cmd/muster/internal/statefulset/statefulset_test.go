@@ -1,6 +1,7 @@
 package statefulset
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -151,6 +152,45 @@ func TestVolumeOfAnotherClusterIsRefused(t *testing.T) {
 	if err := new(fakeAPI).pod().Run(t.Context(), healthy{}, Settings{clusterID: "other"}); !errors.Is(err, muster.ErrData) {
 		t.Errorf("got %v, want ErrData", err)
 	}
+}
+
+// reporting is a member that reports the given status.
+type reporting struct {
+	Member
+	status cluster.Status
+}
+
+func (r reporting) Status() *cluster.Status { return &r.status }
+
+// If the cluster was lost, replaced or re-formed, a removed member may have the newest data.
+func TestRemovedDataIsKeptUntilThePodRejoins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id := cluster.ClusterID{1}
+		for _, c := range []struct {
+			name   string
+			status cluster.Status
+			kept   bool
+		}{
+			{"no cluster", cluster.Status{}, true},
+			{"no leader", cluster.Status{ClusterID: id}, true},
+			{"other cluster", cluster.Status{ClusterID: cluster.ClusterID{2}, Leader: 1}, true},
+			{"other generation", cluster.Status{ClusterID: id, Generation: 1, Leader: 1}, true},
+			{"rejoined", cluster.Status{ClusterID: id, Leader: 1}, false},
+		} {
+			p := (&fakeAPI{replicas: 3}).pod()
+			p.base.DataDir = t.TempDir() + "/data"
+			aside := p.asideDir(id, 0)
+			s, _ := p.Prepare(t.Context())
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			if err := errors.Join(os.Mkdir(aside, 0o700), p.Run(ctx, reporting{status: c.status}, s)); err != nil {
+				t.Error(err)
+			}
+			cancel()
+			if _, err := os.Stat(aside); (err == nil) != c.kept {
+				t.Errorf("%s: data kept: %v, want %v", c.name, err == nil, c.kept)
+			}
+		}
+	})
 }
 
 func TestStoppingMemberRefillsTheSecret(t *testing.T) {
