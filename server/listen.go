@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -99,7 +98,7 @@ func (e *endpoint) open() (net.Listener, error) {
 		return net.Listen("tcp", e.addr)
 	}
 	l, err := net.Listen("unix", e.addr)
-	if !errors.Is(err, syscall.EADDRINUSE) {
+	if !errors.Is(err, address.ErrInUse) {
 		return l, err
 	}
 	if c, err := net.Dial("unix", e.addr); err == nil {

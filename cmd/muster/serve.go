@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync/atomic"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/logging"
 	"github.com/musterhq/muster/cmd/muster/internal/memory"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server"
 )
 
@@ -101,7 +101,7 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		switch {
 		case errors.Is(err, muster.ErrNoWay):
 			return exit.WithHint(err, "To try muster on this machine, run `muster demo`.")
-		case errors.Is(err, syscall.EADDRINUSE):
+		case errors.Is(err, address.ErrInUse):
 			return exit.WithHint(err, "Another program uses this port; perhaps this node is running already. --listen sets the address\nfor clients, --peer-listen the address for other members.")
 		}
 		return err

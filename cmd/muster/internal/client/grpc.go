@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,6 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server"
 )
 
@@ -68,7 +68,7 @@ func (c *Client) Dial(ctx context.Context) (conn *grpc.ClientConn, err error) {
 		return connErr
 	}
 	err = c.firstReachable(connect)
-	for (errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errOnlyHTTP)) && sleep(ctx) {
+	for (errors.Is(err, address.ErrRefused) || errors.Is(err, errOnlyHTTP)) && sleep(ctx) {
 		next := c.firstReachable(connect)
 		if timeout := net.Error(nil); !errors.As(next, &timeout) || !timeout.Timeout() {
 			err = next // after a timeout, the previous error is the reason

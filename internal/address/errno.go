@@ -1,0 +1,12 @@
+//go:build !windows
+
+package address
+
+import "syscall"
+
+// The errors of the operating system for an address that is in use, and for a refused
+// connection. On Windows, sockets don't return the errors of package syscall.
+const (
+	ErrInUse   = syscall.EADDRINUSE
+	ErrRefused = syscall.ECONNREFUSED
+)
