@@ -119,7 +119,7 @@ func (c *container) exec(args ...string) (string, error) {
 
 // command returns a command line that runs args with the container's root, user and environment.
 func (c *container) command(args []string) []string {
-	line := []string{"env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "KUBERNETES_SERVICE_HOST=" + apiHost, "KUBERNETES_SERVICE_PORT=6443"}
+	line := []string{"env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "MUSTER_CONTAINER=true", "KUBERNETES_SERVICE_HOST=" + apiHost, "KUBERNETES_SERVICE_PORT=6443"}
 	fields := map[string]string{"metadata.name": c.Metadata.Name, "spec.nodeName": c.Spec.NodeName}
 	references := []string{"$$", "$"}
 	for _, e := range c.spec.Env {

@@ -122,6 +122,10 @@ func (k *kubernetes) createInfrastructure() {
 				"schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]}}`, strings.ToLower(kind)+"s", group, kind)
 		}
 	}
+	eventually(k.t, func() error { // the API server needs a moment to serve new kinds
+		_, err := try("", "kubectl", "get", "certificates,issuers,podmonitors,servicemonitors,prometheusrules")
+		return err
+	})
 }
 
 // open sends a request to the API server as an administrator, and returns the response's body.
@@ -144,8 +148,11 @@ func (k *kubernetes) call(method, path, body string, out any) error {
 
 // watch calls f for each object at path and for each change, until the test ends.
 func watch[T any](k *kubernetes, path string, f func(object T, deleted bool)) {
-	body, err := k.open("GET", path+"?watch=1", "")
-	check(k.t, err)
+	var body io.ReadCloser
+	eventually(k.t, func() (err error) { // the API server refuses watches until its cache is filled
+		body, err = k.open("GET", path+"?watch=1", "")
+		return err
+	})
 	k.group.Go(func() {
 		defer body.Close()
 		for events := json.NewDecoder(body); ; {

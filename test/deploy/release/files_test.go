@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"testing"
 )
 
@@ -60,10 +59,12 @@ func TestGoInstallFromGit(t *testing.T) {
 	dir := t.TempDir()
 	run(t, "git", "clone", "--quiet", "--bare", "--no-tags", "--single-branch", repository, dir+"/muster.git")
 	writeFile(t, dir+"/gitconfig", "[url \"file://"+dir+"/muster.git\"]\ninsteadOf = https://"+module+"\n")
-	cache, proxy, _ := strings.Cut(run(t, "go", "env", "GOMODCACHE", "GOPROXY"), "\n")
+	// The installation takes all dependencies from the module cache, and needs no network.
+	run(t, "go", "mod", "graph") // adds the go.mod files that a build does not need
+	cache := run(t, "go", "env", "GOMODCACHE")
 	// The flags are those of a release, whose dependencies are compiled already.
 	run(t, "env", "-C", dir, "GIT_CONFIG_GLOBAL="+dir+"/gitconfig", "GOBIN="+dir, "GOPRIVATE="+module,
-		"GOMODCACHE="+dir+"/modules", "GOPROXY=file://"+cache+"/cache/download,"+proxy, "CGO_ENABLED=0",
+		"GOMODCACHE="+dir+"/modules", "GOPROXY=file://"+cache+"/cache/download", "GOSUMDB=off", "CGO_ENABLED=0",
 		"go", "install", "-modcacherw", "-trimpath", "-tags=grpcnotrace", module+"/cmd/muster@latest")
 	contains(t, run(t, dir+"/muster", "version"), "muster "+version, "\ncommit "+run(t, "git", "rev-parse", "HEAD")[:12], "\ndate 20")
 }

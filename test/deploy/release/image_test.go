@@ -73,7 +73,7 @@ func TestImageKeepsDataInUsualDeployments(t *testing.T) {
 	for from, to := range map[string]string{ca.File: "ca", pair.Cert: "cert", pair.Key: "key"} {
 		run(t, "install", "-D", "-m", "644", from, "/run/files/"+to)
 	}
-	writeFile(t, "/run/files/password", "secret\n")
+	writeFile(t, "/run/files/password", "\ufeffsecret\r\n")
 	writeFile(t, "/run/files/etcd.yaml", `listen-client-urls: https://0.0.0.0:4001
 client-transport-security: {cert-file: /files/cert, key-file: /files/key, trusted-ca-file: /files/ca}`)
 	for _, tt := range []struct{ name, volume, args, etcdctl string }{
@@ -93,7 +93,7 @@ client-transport-security: {cert-file: /files/cert, key-file: /files/key, truste
 				etcdctl := "exec " + name + " etcdctl " + tt.etcdctl + " "
 				await(t, "is healthy", command(podman(etcdctl+"endpoint health")...))
 				await(t, step.want, command(podman(etcdctl+step.request)...))
-				run(t, podman("stop "+name)...)
+				run(t, podman("stop --time 60 "+name)...)
 				contains(t, run(t, podman("inspect -f exit={{.State.ExitCode}} "+name)...), "exit=0")
 			}
 		})

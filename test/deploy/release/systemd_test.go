@@ -16,6 +16,7 @@ const (
 		useradd --system --user-group --home-dir /var/lib/muster --shell /usr/sbin/nologin muster
 		install -D -m 644 contrib/systemd/muster.yaml /etc/muster/muster.yaml
 		install -m 644 contrib/systemd/muster.service /etc/systemd/system/`
+	upgradeArchive = "cd " + archiveName + "; install muster /usr/local/bin/ && systemctl restart muster"
 )
 
 // machine is a container whose first process is systemd. It has a copy-on-write view of the
@@ -73,13 +74,13 @@ func (m machine) awaitRestart(script string) {
 	m.await("active", `[ "$(`+invocation+`)" != `+before+` ]; systemctl is-active muster`)
 }
 
-func TestClusterFromDebianPackage(t *testing.T) { testCluster(t, installDeb) }
+func TestClusterFromDebianPackage(t *testing.T) { testCluster(t, installDeb, installDeb) }
 
-func TestClusterFromArchive(t *testing.T) { testCluster(t, installArchive) }
+func TestClusterFromArchive(t *testing.T) { testCluster(t, installArchive, upgradeArchive) }
 
 // testCluster installs three members with a script, configures them as the comments of the
-// configuration file say, and monitors them.
-func testCluster(t *testing.T, install string) {
+// configuration file say, and monitors them. It then upgrades one member and removes it.
+func testCluster(t *testing.T, install, upgrade string) {
 	if !isolated(t, "systemd-nspawn", "pgrep", "prometheus") {
 		return
 	}
@@ -106,6 +107,13 @@ func testCluster(t *testing.T, install string) {
 
 	machines[2].awaitRestart("systemctl kill --kill-who=main --signal=KILL muster")
 	machines[2].await("hello", "muster get greeting --endpoint 127.0.0.3:2379")
+
+	m := machines[0]
+	m.awaitRestart(upgrade)
+	m.await("hello", "muster get greeting")
+	m.await("--below-floor", "! muster leave")
+	m.await("ExecMainStatus=3", "muster leave --below-floor || true; systemctl show -p ExecMainStatus muster")
+	machines[1].await("hello", "muster get greeting --endpoint 127.0.0.2:2379")
 }
 
 func TestDebianPackageKeepsDataAndConfiguration(t *testing.T) {
