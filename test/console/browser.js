@@ -2,7 +2,9 @@
 
 import axe from "axe-core";
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { existsSync } from "node:fs";
+import { createServer } from "node:net";
 import { delimiter, join } from "node:path";
 import { after } from "node:test";
 import { chromium } from "playwright-core";
@@ -20,12 +22,22 @@ const browser = await chromium.launch({
 });
 after(() => browser.close());
 
+// With client certificates, Playwright makes the connections itself, so the resolver rules above don't
+// apply. Chromium's own requests, such as those for autofill, are sent to this proxy, which drops them.
+const droppingProxy = createServer((socket) => socket.destroy());
+await once(droppingProxy.listen(0, "127.0.0.1"), "listening");
+droppingProxy.unref();
+
 const desktop = { width: 1280, height: 800 };
 const phone = { width: 360, height: 740 };
 
 /** Opens a member's console. The test fails if a script throws an error or violates the Content-Security-Policy. */
 export async function open(t, { url }, hash = "", options = {}) {
-  const page = await browser.newPage({ viewport: desktop, ...options });
+  const proxy = options.clientCertificates && {
+    server: `127.0.0.1:${droppingProxy.address().port}`,
+    bypass: new URL(url).hostname,
+  };
+  const page = await browser.newPage({ viewport: desktop, proxy, ...options });
   const problems = [];
   page.setDefaultTimeout(patienceMs);
   page.on("pageerror", (error) => problems.push(error.stack));
