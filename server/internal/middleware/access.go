@@ -52,12 +52,13 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	origin := r.Header.Get("Origin")
 	admin := strings.HasPrefix(r.URL.Path, "/v1/") || strings.HasPrefix(r.URL.Path, "/debug/") || strings.HasPrefix(r.URL.Path, "/console/")
-	protected := a.protected
+	protected, advice := a.protected, "see --cors"
 	if admin {
 		protected = http.NewCrossOriginProtection() // trusts no web site
+		advice = "a proxy in front of this member must pass the Host header on unchanged"
 	}
 	if protected != nil && fromOtherSite(protected, r) {
-		http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s), which is not allowed to make changes; see --cors.", origin), http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s), which is not allowed to make changes; %s.", origin, advice), http.StatusForbidden)
 		return
 	}
 	if protected == nil && gateway.IsWebSocket(r) && fromOtherSite(http.NewCrossOriginProtection(), r) {

@@ -58,8 +58,12 @@ async function call(name, request, byteFields = []) {
     throw new RequestError(503, "the member does not respond");
   }
   if (!response.ok) {
-    const isJSON = response.headers.get("Content-Type") === "application/json";
-    throw new RequestError(response.status, isJSON ? JSON.parse(body).error : `HTTP status ${response.status}`);
+    const type = response.headers.get("Content-Type");
+    if (type === "application/json") throw new RequestError(response.status, JSON.parse(body).error);
+    throw new RequestError(
+      response.status,
+      (type?.startsWith("text/plain") && body) || `HTTP status ${response.status}`,
+    );
   }
   return JSON.parse(body, (field, value) => (byteFields.includes(field) ? atob(value ?? "") : value));
 }
