@@ -3,6 +3,9 @@ package server
 import (
 	"net/http"
 	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -20,21 +23,31 @@ type diskUsage struct {
 	Err   string         `json:"err,omitempty"`    // why the figures are missing
 }
 
-// serveDisk serves the disk usage. It is not part of /v1/status, because measuring can
-// block while a disk stalls.
-func (s *Server) serveDisk(w http.ResponseWriter, r *http.Request) {
+// diskTimeout is how long a request waits for a measurement. It is shorter than the time
+// that another member waits for the response.
+const diskTimeout = 800 * time.Millisecond
+
+// diskHandler serves the disk usage. The usage is not part of /v1/status, because
+// measuring can block while a disk stalls.
+type diskHandler struct {
+	server    *Server
+	measuring singleflight.Group // so that a stalled disk blocks only one goroutine
+}
+
+// ServeHTTP implements http.Handler.
+func (h *diskHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !isSet(r, "cluster") {
-		writeJSON(w, http.StatusOK, s.diskUsage())
+		writeJSON(w, http.StatusOK, h.ownUsage())
 		return
 	}
-	st := s.node.Status()
+	st := h.server.node.Status()
 	all := make([]diskUsage, len(st.Members))
 	var group sync.WaitGroup
 	for i, m := range st.Members {
 		group.Go(func() {
 			if m.ID == st.Self.ID {
-				all[i] = s.diskUsage()
-			} else if err := s.askMember(r.Context(), m.Member, "/v1/disk", &all[i]); err != nil {
+				all[i] = h.ownUsage()
+			} else if err := h.server.askMember(r.Context(), m.Member, "/v1/disk", &all[i]); err != nil {
 				all[i] = diskUsage{ID: m.ID, Err: err.Error()}
 			} else if all[i].ID != m.ID {
 				all[i] = diskUsage{ID: m.ID, Err: "another node responds at " + m.ClientAddr}
@@ -43,6 +56,16 @@ func (s *Server) serveDisk(w http.ResponseWriter, r *http.Request) {
 	}
 	group.Wait()
 	writeJSON(w, http.StatusOK, all)
+}
+
+// ownUsage returns the disk usage of this member. It sets Err after diskTimeout.
+func (h *diskHandler) ownUsage() diskUsage {
+	select {
+	case r := <-h.measuring.DoChan("", func() (any, error) { return h.server.diskUsage(), nil }):
+		return r.Val.(diskUsage)
+	case <-time.After(diskTimeout):
+		return diskUsage{ID: h.server.node.Glance().Self, Err: "the disk does not respond"}
+	}
 }
 
 // diskUsage measures the store and the file system of this member.

@@ -141,8 +141,9 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	}
 	page := &console.Console{API: s.api, Conn: s.inProcess.Conn, Node: s.node, Store: s.store, NoKeys: s.cfg.HTTP.NoGateway}
 	page.Register(mux)
+	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
 	mux.HandleFunc("GET /v1/status", s.serveStatus)
-	mux.HandleFunc("GET /v1/disk", s.serveDisk)
+	mux.Handle("GET /v1/disk", &diskHandler{server: s})
 	mux.HandleFunc("GET /v1/why", s.serveWhy)
 	mux.HandleFunc("GET /v1/events", s.serveEvents)
 	mux.HandleFunc("GET /v1/plan", s.admin(s.plan))

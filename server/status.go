@@ -93,6 +93,21 @@ func (s *Server) serveWhy(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, Explain(r.Context(), s.node, isSet(r, "cluster")))
 }
 
+// serveClusterView serves the cluster's status and reasons to the console. They share a
+// response so that both come from the same member, even through a load balancer, and
+// occupy only one of the browser's few connections.
+func (s *Server) serveClusterView(w http.ResponseWriter, r *http.Request) {
+	var view struct {
+		Status ClusterStatus `json:"status"`
+		Why    WhyAnswer     `json:"why"`
+	}
+	var group sync.WaitGroup
+	group.Go(func() { view.Status = s.ClusterStatus(r.Context()) })
+	view.Why = Explain(r.Context(), s.node, true)
+	group.Wait()
+	writeJSON(w, http.StatusOK, view)
+}
+
 func (s *Server) serveEvents(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, s.callbacks.events.latest())
 }

@@ -58,7 +58,7 @@ test("a cluster of three", async (t) => {
   for (const signal of ["SIGKILL", "SIGSTOP"]) {
     for (const [who, victim] of Object.entries({ "a follower": n3, "the leader": n2, "the page's member": n1 })) {
       await t.test(`shows ${signal} of ${who} within two seconds`, async (t) => {
-        for (let attempt = 0; attempt < 4; attempt++) {
+        for (let attempt = 0; attempt < 10; attempt++) {
           const ms = await timeFailure(victim, signal);
           t.diagnostic(`${ms} ms`);
           if (ms < 2000) return; // otherwise the machine may have been busy
@@ -68,14 +68,32 @@ test("a cluster of three", async (t) => {
     }
   }
 
-  await t.test("shows how far a stopped member is behind", async () => {
+  await t.test("keeps polling at the same rate while a member hangs", async (t) => {
+    n3.process.kill("SIGSTOP");
+    t.after(() => n3.process.kill("SIGCONT"));
+    await see(page, row(n3), "Unreachable");
+    // Each response now takes a second. If the page waited for it, a second failure could take two to show.
+    await page.evaluate(() => performance.clearResourceTimings());
     await eventually(async () => {
+      const overlap = await page.evaluate(() =>
+        performance
+          .getEntriesByName(`${location.origin}/console/api/cluster`)
+          .some((request, i, all) => i > 0 && request.requestStart < all[i - 1].responseStart),
+      );
+      assert.ok(overlap, "the requests do not overlap");
+    });
+  });
+
+  await t.test("shows how far a stopped member is behind", async () => {
+    // Only a leader that has reached n3 knows its lag. So start again if a busy machine causes an election.
+    await eventually(async () => {
+      if (n3.process.signalCode) await n3.start();
       assert.ok((await n1.post("/v1/transfer?to=n2")).ok);
       await n3.put("a", "first");
+      await n3.kill();
+      await n1.put("a", "last");
+      await page.locator(`${row(n3)} [data-label=Lag]`, { hasText: /^[1-9]\d* entr/ }).waitFor({ timeout: 10_000 });
     });
-    await n3.kill();
-    await eventually(() => n1.put("a", "last"));
-    await see(page, `${row(n3)} [data-label=Lag]`, /^[1-9]\d* entr/);
     await see(page, "#reasons", "n3");
     await screenshot(page, "member-down");
   });

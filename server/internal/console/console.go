@@ -1,10 +1,10 @@
 // Package console serves the web page at /console.
 //
 // The directory page holds the page's files, which browsers run without a build step. The
-// page gets the state of the cluster from /v1/. Its key browser sends POST requests with
-// JSON to /console/api/. These requests are private to the page and may change in any
-// release. The page can't use the JSON API under /v3/, which refuses client certificates
-// and counts all keys of a range to return the first few.
+// page gets the state of the cluster from routes of package server. Its key browser sends
+// POST requests with JSON to /console/api/. Everything under that path is private to the
+// page and may change in any release. The page can't use the JSON API under /v3/, which
+// refuses client certificates and counts all keys of a range to return the first few.
 //
 // Writes are passed to the etcd API on behalf of the user. Reads use the store directly,
 // with the permission checks of the etcd API. In JSON, keys and values are base64, and

@@ -9,8 +9,10 @@ import { observe, showEvents } from "./timeline.js";
 /** @import { View } from "./health.js" */
 
 // A failure must show within two seconds. The member that serves the page waits up to a second for
-// the other members, so it counts as unreachable only after a longer silence.
+// the other members, so it counts as unreachable only after a longer silence. Requests for the status
+// overlap, so that a member that hangs does not delay the news of a second failure.
 const statusIntervalMs = 400;
+const maxStatusRequests = 3; // in flight; a browser opens at most six connections to a member
 const silenceMs = 1400;
 const detailsIntervalMs = 2000;
 const timeoutMs = 10_000;
@@ -20,23 +22,30 @@ let view;
 /** @type {import("./members.js").Disk[]} */
 let disks = [];
 let lastResponse = new Date();
+/** The number of the last request for the status, and of the last one whose response was shown. */
+const requests = { sent: 0, shown: 0 };
 
 /** Starts to keep the cluster view and the badge in the top bar up to date. */
 export function watchCluster() {
-  poll(statusIntervalMs, loadStatus);
+  poll(statusIntervalMs, loadStatus, maxStatusRequests);
   poll(detailsIntervalMs, async () => showEvents(await getJSON("v1/events")));
   poll(detailsIntervalMs, async () => (disks = await getJSON("v1/disk?cluster=1")));
 }
 
 /**
- * Calls load repeatedly while the tab is visible, never twice at a time.
+ * Calls load repeatedly while the tab is visible, with at most maxInFlight calls at a time.
  * @param {number} intervalMs
  * @param {() => Promise<unknown>} load
  */
-async function poll(intervalMs, load) {
+async function poll(intervalMs, load, maxInFlight = 1) {
+  let inFlight = 0;
   for (;;) {
-    // Errors are ignored here, because loadStatus shows when the member does not respond.
-    await Promise.allSettled([load(), new Promise((resolve) => setTimeout(resolve, intervalMs))]);
+    if (inFlight < maxInFlight) {
+      inFlight++;
+      // Errors are ignored here, because loadStatus shows when the member does not respond.
+      Promise.allSettled([load()]).then(() => inFlight--);
+    }
+    await new Promise((resolve) => setTimeout(resolve, intervalMs));
     if (document.hidden) {
       document.title = "muster"; // the health in the title would get out of date
       await new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
@@ -52,14 +61,25 @@ async function getJSON(path) {
 }
 
 async function loadStatus() {
+  const request = ++requests.sent;
+  const outdated = () => request < requests.shown;
+  function fail() {
+    if (!outdated()) showOffline();
+  }
   // A timer can fire before a waiting response is handled, if the page was busy with a large value.
   const graceMs = 50;
-  let silence = setTimeout(() => (silence = setTimeout(showOffline, graceMs)), silenceMs - graceMs);
-  const responses = await Promise.all([getJSON("v1/status?cluster=1"), getJSON("v1/why?cluster=1")]).catch(showOffline);
+  let silence = setTimeout(checkSilence, silenceMs - graceMs);
+  function checkSilence() {
+    // On a slow connection, responses to earlier requests keep arriving while this one is in flight.
+    const leftMs = lastResponse.getTime() + silenceMs - graceMs - Date.now();
+    silence = leftMs > 0 ? setTimeout(checkSilence, leftMs) : setTimeout(fail, graceMs);
+  }
+  const response = await getJSON("console/api/cluster").catch(fail);
   clearTimeout(silence);
-  if (!responses) return;
+  if (!response || outdated()) return;
+  requests.shown = request;
   lastResponse = new Date();
-  view = { status: responses[0], why: responses[1], offline: false };
+  view = { status: response.status, why: response.why, offline: false };
   update(byId("offline"));
   show(view);
 }
@@ -78,7 +98,7 @@ function showOffline() {
 /** @param {View} view */
 function show(view) {
   const { tone, label, detail } = clusterHealth(view);
-  document.title = `${label} · ${view.status.cluster}`;
+  if (!document.hidden) document.title = `${label} · ${view.status.cluster}`;
   update(byId("health"), el("span", `badge dot ${tone}`, label));
   update(
     byId("summary"),
@@ -113,7 +133,7 @@ function reasonList(view) {
     el(
       "li",
       {},
-      el("p", {}, ...withCode(r.text)),
+      el("p", {}, r.text.includes("this node") && el("strong", {}, `${r.names.join(", ")}: `), ...withCode(r.text)),
       r.way_out && el("p", "way-out", el("strong", {}, "Way out: "), ...withCode(r.way_out)),
       el("small", {}, el("code", {}, r.code), ` · reported by ${r.names.join(", ")}`),
     ),
