@@ -1,4 +1,4 @@
-// Derives the health of the members and of the cluster from the responses under /v1/.
+// Derives the health of the members and of the cluster from their status and their reasons.
 
 import { count } from "./format.js";
 
@@ -34,6 +34,18 @@ import { count } from "./format.js";
  * @param {Member} m
  */
 const peerError = (view, m) => view.why.survey.members.find((w) => w.id === m.id)?.err;
+
+/**
+ * Reports whether a member gives a reason with the code. Reasons arrive over the peer port, so
+ * they are known even if the member's client port can't be reached.
+ * @param {View} view
+ * @param {Member} m
+ * @param {string} code
+ */
+function hasReason({ status, why }, m, code) {
+  const report = m.id === status.from ? why : why.survey.members.find((w) => w.id === m.id);
+  return !!report?.reasons?.some((r) => r.code === code);
+}
 
 /**
  * Reports whether a member responds neither on its client port nor on its peer port.
@@ -82,8 +94,9 @@ export function voters(view) {
 export function memberHealth(view, m) {
   if (isDown(view, m)) return { tone: "bad", label: "Unreachable", detail: m.err };
   if (view.offline) return { tone: "warn", label: "Unknown" };
-  if (m.disk_stalled_ms) return { tone: "bad", label: "Disk stalled" };
-  if (m.apply_stalled_ms) return { tone: "bad", label: "Store stalled" };
+  if (hasReason(view, m, "disk_full")) return { tone: "bad", label: "Disk full" };
+  if (m.disk_stalled_ms || hasReason(view, m, "disk_stalled")) return { tone: "bad", label: "Disk stalled" };
+  if (m.apply_stalled_ms || hasReason(view, m, "apply_stalled")) return { tone: "bad", label: "Store stalled" };
   if (peerError(view, m)) return { tone: "warn", label: "Disconnected", detail: peerError(view, m) };
   if (m.snapshot_total) {
     const percent = Math.floor((100 * (m.snapshot_sent ?? 0)) / m.snapshot_total);
@@ -119,13 +132,19 @@ export function reasons({ why }) {
 }
 
 /**
+ * Shortens a name to fit the top bar. It keeps the end, where the names of members usually differ.
+ * @param {string} name
+ */
+const shortName = (name) => name.replace(/^.{4,}(.{20})$/u, "…$1");
+
+/**
  * @param {View} view
  * @returns {Health}
  */
 export function clusterHealth(view) {
   const { status, why } = view;
   if (view.offline)
-    return { tone: "bad", label: `${why.node} unreachable`, detail: "The state of the cluster is unknown." };
+    return { tone: "bad", label: `${shortName(why.node)} unreachable`, detail: "The state of the cluster is unknown." };
   if (status.stage === "removed")
     return { tone: "bad", label: "Removed", detail: `${why.node} was removed from its cluster.` };
   if (!status.members.length) return { tone: "warn", label: "Forming", detail: `${why.node} is in no cluster yet.` };
@@ -142,6 +161,12 @@ export function clusterHealth(view) {
 
   const impaired = status.members.filter((m) => memberHealth(view, m).tone !== "good");
   const spare = all - impaired.filter((m) => m.role === "voter").length - quorum;
+  if (spare < 0)
+    return {
+      tone: "bad",
+      label: "Quorum impaired",
+      detail: `Writes need ${count(quorum, "working voter")}, and may wait or fail.`,
+    };
   const detail =
     spare > 0
       ? `The cluster can lose ${count(spare, "voter")} and keep its quorum.`
@@ -149,9 +174,9 @@ export function clusterHealth(view) {
   if (impaired.length === 1)
     return {
       tone: "warn",
-      label: `${impaired[0].name} ${memberHealth(view, impaired[0]).label.toLowerCase()}`,
+      label: `${shortName(impaired[0].name)} ${memberHealth(view, impaired[0]).label.toLowerCase()}`,
       detail,
     };
   if (impaired.length) return { tone: "warn", label: `${impaired.length} members impaired`, detail };
-  return { tone: "good", label: reasons(view).length ? "Available" : "Healthy", detail };
+  return { tone: "good", label: reasons(view).some((r) => r.code !== "standby") ? "Available" : "Healthy", detail };
 }

@@ -18,7 +18,7 @@ const leaseIntervalMs = 2000;
 let calls = 0;
 
 export const staleNotice = () =>
-  notice("warn", "No quorum confirmed this read. You see this member's copy, which may be out of date.");
+  notice("warn", "This member is behind or reaches no quorum. You see its own copy, which may be out of date.");
 
 /**
  * Shows a key, or a hint if key is empty.

@@ -18,12 +18,17 @@ import { lag, leaderOf, memberHealth } from "./health.js";
 
 const columns = ["Member", "State", "Role", "Zone", "Lag", "Data", "Disk"];
 
+/** @param {string} url */
+const isLoopback = (url) => /^https?:\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/.test(url);
+
 /**
- * Returns a member's name, as a link to its console if it has a TCP address.
+ * Returns a member's name, as a link to its console if it has a TCP address. A loopback address gets
+ * no link on a page from another machine, because it would lead to the user's own machine.
  * @param {Member} m
  */
 export function consoleLink(m) {
   const url = m.client_addr.includes("://") ? m.client_addr : `http://${m.client_addr}`;
+  if (isLoopback(url) && !isLoopback(location.origin)) return m.name;
   return /^https?:\/\/./.test(url) ? el("a", { href: `${url}/console${location.hash}` }, m.name) : m.name;
 }
 
