@@ -23,12 +23,13 @@ import (
 // still is a body without network, whose workers do their work when they are
 // told to: one member alone, at a standstill between two calls.
 type still struct {
-	t       *testing.T
-	fs      *crashfs.FS
-	m       *Member
-	machine *counter
-	writer  *Writer
-	applier *Applier
+	readView *View // the published view when the last read was released
+	t        *testing.T
+	fs       *crashfs.FS
+	m        *Member
+	machine  *counter
+	writer   *Writer
+	applier  *Applier
 
 	appends []AppendJob
 	applies []ApplyJob
@@ -178,7 +179,7 @@ func (s *still) Later(work, done func())   { s.later = append(s.later, work, don
 func (s *still) Changed(*View)             {}
 func (s *still) Progress(uint64, uint64)   {}
 func (s *still) Dropped(replica.Dropped)   {}
-func (s *still) ReadDone(replica.ReadDone) {}
+func (s *still) ReadDone(replica.ReadDone) { s.readView = s.m.view }
 func (s *still) Emit(event.Event)          {}
 func (s *still) Warn(text string, err error) {
 	s.warned = append(s.warned, fmt.Sprint(text, ": ", err))

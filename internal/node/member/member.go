@@ -228,6 +228,9 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	for _, d := range eff.Dropped {
 		m.runtime.Dropped(d)
 	}
+	if eff.MembershipChanged && len(eff.Reads)+len(eff.Replies) > 0 {
+		m.publish() // the callers may read the membership as soon as they continue
+	}
 	for _, r := range eff.Reads {
 		m.runtime.ReadDone(r)
 	}
