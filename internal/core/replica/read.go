@@ -76,7 +76,8 @@ func (r *Replica) issueReads() {
 const readRequestLen = 16
 
 // confirmRead responds to a follower's MsgReadIndex without a round of heartbeats, if
-// the follower and this leader form a quorum. It reports whether it has responded.
+// the follower and this leader form a quorum. It reports whether it has responded. The
+// caller must have checked [Replica.leads], so that the commit index is up to date.
 //
 // The heartbeats prove that a quorum was still in the leader's term after the reads
 // began. The request proves the same for its sender, because it contains the sender's term.

@@ -30,6 +30,9 @@ func (d *deferral) queued(deferrable bool, now time.Time) {
 	case d.since.IsZero():
 	case now.Sub(d.since) >= maxDeferral:
 		d.credit, d.since = max(d.credit-missCost, 0), time.Time{}
+		if d.timer != nil && d.timer.Stop() { // the timer is overdue
+			d.wake()
+		}
 	case !deferrable:
 		d.credit, d.since = min(d.credit+1, maxCredit), time.Time{}
 	}
