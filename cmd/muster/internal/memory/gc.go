@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"time"
 )
 
 // TuneGC sets GOGC after each garbage collection, until ctx ends.
@@ -12,39 +13,58 @@ import (
 // By default, Go lets the heap grow by its whole size between two collections. But a
 // collection spends time only on memory with pointers, and much of a member's heap has
 // none: log entries, values and, in a build without cgo, Pebble's cache and memtables.
-// TuneGC lets the heap grow in proportion to the memory that a collection scans.
+// TuneGC lets the heap grow less, as long as collections stay cheap and infrequent.
 func TuneGC(ctx context.Context) {
-	samples := []metrics.Sample{
-		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}, {Name: "/gc/scan/stack:bytes"},
-	}
-	var adjust func(current int)
-	adjust = func(current int) {
+	percent, previous := maxPercent, readHeap()
+	var adjust func()
+	adjust = func() {
 		if ctx.Err() != nil {
 			return
 		}
-		metrics.Read(samples)
-		live, scanned, stacks := samples[0].Value.Uint64(), samples[1].Value.Uint64(), samples[2].Value.Uint64()
+		now := readHeap()
 		// Skip small changes, because each change stops all goroutines.
-		if next := gcPercent(live+stacks, scanned+stacks); next < current*4/5 || next > current*5/4 {
+		if next := gcPercent(previous, now); next < percent*4/5 || next > percent*5/4 {
 			debug.SetGCPercent(next)
-			current = next
+			percent = next
 		}
-		runtime.AddCleanup(new([32]byte), adjust, current) // runs after the next collection
+		previous = now
+		afterNextGC(adjust)
 	}
-	adjust(maxPercent)
+	afterNextGC(adjust)
+}
+
+// afterNextGC calls f when a collection has found a new object unreachable.
+func afterNextGC(f func()) { runtime.AddCleanup(new([32]byte), func(f func()) { f() }, f) }
+
+// heap describes the memory of the program, including stacks, in bytes.
+type heap struct {
+	at        time.Time
+	live      float64
+	scanned   float64 // the part of live that has pointers
+	allocated float64 // since the program started
+}
+
+func readHeap() heap {
+	samples := []metrics.Sample{
+		{Name: "/gc/scan/stack:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}, {Name: "/gc/heap/allocs:bytes"},
+	}
+	metrics.Read(samples)
+	value := func(i int) float64 { return float64(samples[i].Value.Uint64()) }
+	stacks := value(0)
+	return heap{at: time.Now(), live: value(1) + stacks, scanned: value(2) + stacks, allocated: value(3)}
 }
 
 const (
-	growthPerScanned = 2 // bytes that may be allocated for each scanned byte
+	growthPerScanned = 2                      // bytes that may be allocated for each scanned byte
+	minInterval      = 300 * time.Millisecond // desired minimum time between two collections
 	minPercent       = 20
 	maxPercent       = 100
 )
 
-// gcPercent returns GOGC for a program with the given number of live bytes, of which a
-// collection scans the given number.
-func gcPercent(live, scanned uint64) int {
-	if live == 0 { // before the first collection
-		return maxPercent
-	}
-	return int(min(max(100*growthPerScanned*scanned/live, minPercent), maxPercent))
+// gcPercent returns GOGC for a program whose heap was measured after two consecutive
+// collections.
+func gcPercent(previous, now heap) int {
+	bytesPerSecond := (now.allocated - previous.allocated) / max(now.at.Sub(previous.at), time.Millisecond).Seconds()
+	growth := max(growthPerScanned*now.scanned, bytesPerSecond*minInterval.Seconds())
+	return int(min(max(100*growth/max(now.live, 1), minPercent), maxPercent))
 }

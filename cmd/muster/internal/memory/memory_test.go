@@ -67,3 +67,14 @@ func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
 	expect(make([]byte, 64<<20), minPercent)
 	expect(make([]*int, 8<<20), maxPercent)
 }
+
+// Large values have no pointers, but would cause a collection every few requests.
+func TestGOGCRisesWithTheAllocationRate(t *testing.T) {
+	for perSecond, want := range map[float64]int{1e6: minPercent, 200e6: 60, 1e9: maxPercent} {
+		previous := heap{at: time.Now()}
+		now := heap{at: previous.at.Add(time.Second), live: 100e6, scanned: 3e6, allocated: perSecond}
+		if got := gcPercent(previous, now); got != want {
+			t.Errorf("%g bytes a second: GOGC is %d, want %d", perSecond, got, want)
+		}
+	}
+}
