@@ -8,13 +8,9 @@ import "go.etcd.io/etcd/api/v3/mvccpb"
 // [Store.Range], LastChange returns [ErrCompacted] or [ErrFutureRev] if rev can't be read.
 func (s *Store) LastChange(key []byte, rev int64) (change *mvccpb.KeyValue, err error) {
 	err = s.read(func(v *view) error {
-		switch {
-		case rev <= 0:
-			rev = v.rev
-		case rev > v.rev:
-			return ErrFutureRev
-		case rev < v.compacted:
-			return ErrCompacted
+		rev, err := readRevision(rev, v.rev, v.compacted)
+		if err != nil {
+			return err
 		}
 		c, exists, err := v.get(key, rev)
 		switch {

@@ -29,6 +29,21 @@ func (v *view) checkRevision(r *pb.RangeRequest) error {
 	return nil
 }
 
+// readRevision returns the revision at which to read: rev, or the current revision if rev
+// is not positive. It returns an error if that revision is in the future or compacted.
+func readRevision(rev, current, compacted int64) (int64, error) {
+	if rev <= 0 {
+		rev = current
+	}
+	switch {
+	case rev > current:
+		return 0, ErrFutureRev
+	case rev < compacted:
+		return 0, ErrCompacted
+	}
+	return rev, nil
+}
+
 // rangeKeys executes a range request like etcd 3.7, including these details:
 //
 //   - Count is the number of keys in the span, regardless of limit and filters.
@@ -37,15 +52,9 @@ func (v *view) checkRevision(r *pb.RangeRequest) error {
 //   - keys_only omits the leases together with the values, unless the request sorts
 //     by value.
 func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	rev := r.GetRevision()
-	switch {
-	case rev > v.rev:
-		return nil, ErrFutureRev
-	case rev <= 0:
-		rev = v.rev
-	}
-	if rev < v.compacted {
-		return nil, ErrCompacted
+	rev, err := readRevision(r.GetRevision(), v.rev, v.compacted)
+	if err != nil {
+		return nil, err
 	}
 	reply := &struct {
 		pb.RangeResponse

@@ -91,16 +91,8 @@ func (st *stream) open(sp mvcc.Span) error {
 		return err
 	}
 	cur := h.state.Load()
-	st.rev, st.current = st.req.GetRevision(), cur.current
-	if st.rev <= 0 {
-		st.rev = cur.current
-	}
-	switch {
-	case st.rev > cur.current:
-		err = ErrFutureRev
-	case st.rev < cur.compacted:
-		err = ErrCompacted
-	default:
+	st.current = cur.current
+	if st.rev, err = readRevision(st.req.GetRevision(), cur.current, cur.compacted); err == nil {
 		err = st.openCursor(h, sp)
 	}
 	if err != nil {
