@@ -91,7 +91,7 @@ var allowed = []struct {
 	{10, "cmd/muster/internal/exit", ". server"},
 	{10, "cmd/muster/internal/serveflags", "discovery/spec internal/textfile server cmd/muster/internal/memory"},
 	{11, "cmd/muster/internal/client", "cluster cmd/muster/internal/config cmd/muster/internal/exit internal/address internal/migration/record internal/network/certs server"},
-	{8, "cmd/muster/internal/statefulset", ". cluster internal/storage/fsys"},
+	{8, "cmd/muster/internal/statefulset", ". cluster internal/network/certs internal/storage/fsys"},
 	{10, "cmd/muster/internal/demo", ". cluster server internal/testkit/loopback"},
 	{12, "cmd/muster", ". cluster event internal/migration internal/migration/record internal/storage/etcdsnap internal/storage/fsys server cmd/muster/internal/client cmd/muster/internal/config cmd/muster/internal/container internal/address internal/network/certs cmd/muster/internal/demo cmd/muster/internal/etcdflags cmd/muster/internal/exit cmd/muster/internal/logging cmd/muster/internal/serveflags cmd/muster/internal/systemd cmd/muster/internal/statefulset cmd/muster/internal/memory"},
 	{8, "cmd/mustersim", "internal/testkit/sim"},

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/network/certs"
 )
 
 const (
@@ -45,13 +46,9 @@ func newAPI(env map[string]string, dir string) (*api, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the pod's service account must be mounted: %w", err)
 	}
-	ca, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	roots, err := certs.ReadPool(filepath.Join(dir, "ca.crt"))
 	if err != nil {
 		return nil, err
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(ca) {
-		return nil, fmt.Errorf("ca.crt in %s contains no certificate", dir)
 	}
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, IdleConnTimeout: 5 * pollInterval}
 	return &api{
