@@ -9,14 +9,15 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // Limit is the number of bytes that the process may use. Zero means no limit.
 type Limit int64
 
 // CgroupLimit returns the memory limit that Linux control groups set for this process,
-// for example for a container or a systemd service.
-func CgroupLimit() Limit { return cgroupLimit(os.DirFS("/")) }
+// for example for a container or a systemd service. It reads the limit only once.
+var CgroupLimit = sync.OnceValue(func() Limit { return cgroupLimit(os.DirFS("/")) })
 
 // cgroupLimit returns the lowest limit of the process's control group and its ancestors;
 // see cgroups(7). A container may see only its own group, mounted in place of the root.
