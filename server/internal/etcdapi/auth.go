@@ -173,7 +173,7 @@ func (s *authService) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*p
 		return nil, kv.ErrRoleNotFound
 	}
 	resp := &pb.AuthRoleGetResponse{Header: s.header(), Perm: role.GetKeyPermission()}
-	if r.GetRole() == "root" {
+	if r.GetRole() == rootName {
 		resp.Perm = []*authpb.Permission{{PermType: authpb.Permission_READWRITE, Key: []byte{}, RangeEnd: []byte{0}}}
 	}
 	return resp, nil

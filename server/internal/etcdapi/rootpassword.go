@@ -41,8 +41,11 @@ func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
 }
 
 // tryEnableAuth creates the user root and enables authentication. Its requests have no
-// user, so they fail without effect if authentication is enabled already.
+// user, so they fail without effect if another member enables authentication first.
 func (s *Server) tryEnableAuth(ctx context.Context) error {
+	if s.cfg.Store.Auth().Enabled() {
+		return nil
+	}
 	service, password := &authService{Server: s}, s.cfg.Auth.RootPassword
 	_, err := service.UserAdd(ctx, &pb.AuthUserAddRequest{Name: rootName, Password: password})
 	if errors.Is(err, kv.ErrUserAlreadyExist) {
