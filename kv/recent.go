@@ -91,7 +91,7 @@ func (r *recent) get(key []byte) (mvcc.Meta, bool) {
 // put stores the metadata of key, which it copies. Version 0 means deleted.
 func (r *recent) put(key []byte, m mvcc.Meta) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
 
-// recentTable maps keys to their metadata. It has no pointer for each key, so the garbage
+// recentTable maps keys to their metadata. Its elements contain no pointers, so the garbage
 // collector does not have to scan it.
 type recentTable struct {
 	from uint64 // the table has the keys of all commands applied after this index, until the next table begins

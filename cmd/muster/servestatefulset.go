@@ -54,7 +54,7 @@ func (a *app) serveStatefulSet(ctx context.Context, cfg server.Config, zoneLabel
 	}
 }
 
-// runPod returns when srv has stopped. The end of ctx tells it to stop srv.
+// runPod calls pod.Run, and returns when srv has stopped. It stops srv when ctx ends.
 func (a *app) runPod(ctx context.Context, pod *statefulset.Pod, srv *server.Server, settings statefulset.Settings) error {
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()

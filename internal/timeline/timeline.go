@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// Timeline holds the recent steps of one member. The zero value is ready for use.
+// Timeline holds the times at which one member processed its recent log entries.
+// The zero value is ready for use.
 type Timeline struct {
 	Writes  Steps // writes of the log, including the sync
 	Commits Steps // moments at which committed entries were queued for the state machine

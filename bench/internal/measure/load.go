@@ -56,8 +56,8 @@ func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Windo
 	return collect(workers, window), nil
 }
 
-// countOps wraps do. The function wait returns when the wrapper has finished total
-// operations, or when ctx ends.
+// countOps returns a wrapper that counts the calls of do, and a function that blocks until
+// the given number of calls have finished or ctx ends.
 func countOps(ctx context.Context, do Do, total int64) (counted Do, wait func() error) {
 	var finished atomic.Int64
 	reached := make(chan struct{})

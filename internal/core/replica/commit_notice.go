@@ -12,8 +12,8 @@ import (
 // These notices and their responses are half of the messages of a write. A notice that no
 // request waits for can be sent together with the next message.
 type commitNotices struct {
-	// awaited has the index of the last entry with commands that a follower has forwarded,
-	// until the follower is told that the entry is committed.
+	// awaited maps each follower to the index of the last entry with commands that it has
+	// forwarded. A follower is removed from the map when it is sent that commit index.
 	awaited map[cluster.NodeID]uint64
 	// confCommit is the commit index at which the last configuration change was committed.
 	confCommit uint64

@@ -42,8 +42,8 @@ func (r *Replica) CancelRead(token uint64) {
 	}
 }
 
-// ConfirmedReads calls f for each read that has received its read index, and waits until
-// this member has applied that index.
+// ConfirmedReads calls f for each read that has received a read index which this member
+// has not applied yet.
 func (r *Replica) ConfirmedReads(f func(token, index uint64)) {
 	for _, c := range r.reads.confirmed {
 		for _, token := range c.tokens {
@@ -90,7 +90,7 @@ func (r *Replica) confirmRead(m *raftpb.Message) bool {
 		return false
 	}
 	senderTerm := binary.BigEndian.Uint64(m.GetEntries()[0].GetData()[8:])
-	now := r.raft.BasicStatus() // r.basic lacks the messages since the last Effects
+	now := r.raft.BasicStatus() // r.basic is updated only in Effects, and may be stale
 	if now.RaftState != raft.StateLeader || now.GetTerm() != r.basic.GetTerm() || senderTerm != now.GetTerm() {
 		return false
 	}

@@ -5,9 +5,10 @@ import "time"
 // maxDeferral is the longest time that a deferrable batch waits for the next batch.
 const maxDeferral = 2 * time.Millisecond
 
-// A deferrable batch earns one credit if another batch follows within maxDeferral, and
-// otherwise costs missCost. Batches wait only while the credit covers that cost. So at
-// most one in missCost waits for the whole time, and none waits in a quiet cluster.
+// The counter deferral.credit rises by one when a deferrable batch is followed by an urgent
+// one within maxDeferral. Otherwise it falls by missCost. Batches are deferred only while the
+// counter is at least missCost. So at most one batch in missCost waits for all of
+// maxDeferral, and none waits if writes are rare.
 const (
 	missCost  = 100
 	maxCredit = 4 * missCost

@@ -92,7 +92,7 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 }
 
 // Through returns the index of the last entry that the applier got. During a call of
-// TakeWaiter, that entry holds the command.
+// TakeWaiter, that entry holds the command whose waiter is requested.
 func (a *Applier) Through() uint64 { return a.through }
 
 // Unfinished returns the callers that wait for commands of a batch that failed.

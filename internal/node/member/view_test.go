@@ -6,7 +6,7 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// A linearizable MemberList reads the view as soon as its read is released.
+// A linearizable MemberList reads the published View as soon as ReadIndex returns.
 func TestChangeIsPublishedBeforeCallersContinue(t *testing.T) {
 	s := newStill(t, 1<<20)
 	var replyView *View

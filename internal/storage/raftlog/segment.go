@@ -66,7 +66,7 @@ func (s *segment) corrupt(off int64, format string, args ...any) error {
 // one append for too long.
 const aheadBytes = 1 << 20
 
-// zeros is never written, so it takes no physical memory.
+// zeros is never modified, so it takes no physical memory.
 var zeros [aheadBytes]byte
 
 // keepBuffer is the largest record buffer that is kept for the next append.

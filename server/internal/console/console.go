@@ -1,6 +1,6 @@
 // Package console serves the web page at /console.
 //
-// The directory page holds the page's files, which browsers run without a build step. The
+// The HTML, CSS and JavaScript files are in ./page, and need no build step. The
 // page gets the state of the cluster from routes of package server. Its key browser sends
 // POST requests with JSON to /console/api/. Everything under that path is private to the
 // page and may change in any release. The page can't use the JSON API under /v3/, which

@@ -67,7 +67,7 @@ func (c *Console) read(ctx context.Context, f func(user) error) (stale bool, err
 		stale = err != nil
 	}
 	return stale, c.API.ReadLocal(ctx, func(auth *kv.Auth, caller kv.Caller) error {
-		// The check of any key fails for an anonymous caller and for an outdated token.
+		// Refuse anonymous callers and outdated tokens. MayRead detects both, whatever the key.
 		if err := auth.MayRead(caller, []byte{0}, nil); err != nil && !errors.Is(err, kv.ErrPermissionDenied) {
 			return err
 		}

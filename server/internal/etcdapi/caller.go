@@ -25,7 +25,7 @@ type Authentication struct {
 	// the user name, if the client sends no token.
 	ClientCertAuth bool
 	// RootPassword, if not empty, makes requests wait until authentication is enabled.
-	// The caller of New must then call [Server.EnableAuth].
+	// [New] does not enable authentication; call [Server.EnableAuth] for that.
 	RootPassword string
 }
 
@@ -132,7 +132,7 @@ func (s *Server) delegatedUser(md metadata.MD) (name string, ok bool) {
 // The errors are etcd's.
 func (s *Server) AdmitHTTP(r *http.Request) error {
 	ctx := r.Context()
-	if !s.cfg.Node.Status().ClusterID.IsZero() { // a founding can be abandoned before there are users
+	if !s.cfg.Node.Status().ClusterID.IsZero() { // `muster abandon` must work before there is a cluster
 		if err := s.awaitAuth(ctx); err != nil {
 			return err
 		}

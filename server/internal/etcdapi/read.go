@@ -41,7 +41,7 @@ func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.A
 	return nil
 }
 
-// ReadLocal calls read under the conditions of a serializable Range, for code that reads
+// ReadLocal calls read with the same checks as a serializable Range, for code that reads
 // the store directly. The function read must check the caller's permission for each key.
 // If ReadLocal returns an error, the data that was read must be discarded.
 func (s *Server) ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error {

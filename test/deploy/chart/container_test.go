@@ -82,8 +82,8 @@ func (c *container) syncVolumes() error {
 	return nil
 }
 
-// setUp is the script that prepares the namespaces. Process 1 is the test, in whose network
-// namespace the bridge is. The libraries are for a muster that was built with cgo.
+// setUp is the script that prepares the namespaces. The bridge is in the network namespace
+// of process 1, which is the test. The libraries are for a muster that was built with cgo.
 const setUp = `
 ip link add eth0 type veth peer name $LINK netns 1
 nsenter -t 1 -n ip link set $LINK master pods up

@@ -3,7 +3,7 @@
 // Package chart tests the Helm chart and the plain manifests.
 //
 // helm, kubectl, kube-apiserver, kube-controller-manager and kube-scheduler are the real
-// programs, and the API server stores its data in muster. The tests play the kubelet and the
+// programs, and the API server stores its data in muster. The tests simulate the kubelet and the
 // cluster's DNS. They need root, and run in network, mount and PID namespaces of their own,
 // so that they reach no other host and leave nothing behind.
 package chart

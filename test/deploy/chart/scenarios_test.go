@@ -141,7 +141,7 @@ func wipedPods(t *testing.T, r *release) {
 	r.settle(3, 3)
 	r.awaitRecord()
 
-	// Without a majority of the volumes, the manual's recovery pod re-forms the cluster.
+	// If a majority of the volumes is lost, the recovery pod in docs/helm.md re-forms the cluster.
 	r.scale(0)
 	r.settle(0, 0)
 	r.kubectl("delete pvc data-muster-0 data-muster-2")
@@ -153,7 +153,7 @@ func wipedPods(t *testing.T, r *release) {
 	r.scale(3)
 	r.settle(3, 3)
 
-	// Without any volume, the pods wait until an operator gives the cluster up.
+	// If all volumes are lost, the pods found no cluster until the old ID is deleted from the Secret.
 	r.scale(0)
 	r.settle(0, 0)
 	r.kubectl("delete pvc --all")
@@ -184,7 +184,7 @@ func oneMember(t *testing.T, r *release) {
 	r.awaitRecord()
 }
 
-// issueCertificates plays cert-manager. It writes the Secret of each Certificate, for the
+// issueCertificates simulates cert-manager. It writes the Secret of each Certificate, for the
 // first of its DNS names. authorities holds the authority of each issuer, and is filled in.
 // It returns the certificate that clients see.
 func (r *release) issueCertificates(authorities map[string]*testcert.Authority) tls.Certificate {

@@ -24,7 +24,7 @@ const (
 // Inside reports whether env is the environment of a container of the image.
 func Inside(env map[string]string) bool { return env["MUSTER_CONTAINER"] == "true" }
 
-// Command translates a command line. The image links several program names to muster, and
+// Command translates a command line. The image has several symbolic links to muster, and
 // each name selects a command. Command returns the arguments for muster. If external is
 // true, it returns the command line of another program instead.
 func Command(program string, args []string, env map[string]string) (_ []string, external bool) {

@@ -38,7 +38,7 @@ func TestCommand(t *testing.T) {
 	}
 }
 
-// Release 0.1.0 ignores these variables. An upgrade must not enable authentication or
+// Release 0.1.0 ignores Bitnami's variables. An upgrade must not enable authentication or
 // select another data directory.
 func TestBitnamiVariablesHaveNoEffectOutsideTheImage(t *testing.T) {
 	const env = "ETCD_ROOT_PASSWORD=p ETCD_CFG_DATA_DIR=d ETCD_CFG_UNKNOWN=x ETCD_NAME_FILE=missing ALLOW_NONE_AUTHENTICATION=no"

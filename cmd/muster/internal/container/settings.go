@@ -128,7 +128,8 @@ func (s *Settings) checkBitnami() error {
 }
 
 // bitnamiDefaults sets the variables whose defaults differ between Bitnami's image and etcd.
-// If otherVolume is true, it keeps etcd's default data directory, which is in a volume.
+// otherVolume means that a volume is mounted at /var/lib/muster and none at Bitnami's path.
+// etcd's default data directory is then kept, because it is inside that volume.
 func (s *Settings) bitnamiDefaults(otherVolume bool) {
 	setDefault := func(variable, value string) { s.Env[variable] = cmp.Or(s.Env[variable], value) }
 	for _, file := range []string{bitnamiConf + "/etcd.yaml", bitnamiConf + "/etcd.conf.yml"} {

@@ -33,7 +33,7 @@ func TuneGC(ctx context.Context) {
 	afterNextGC(adjust)
 }
 
-// afterNextGC calls f when a collection has found a new object unreachable.
+// afterNextGC calls f once, after the next garbage collection.
 func afterNextGC(f func()) { runtime.AddCleanup(new([32]byte), func(f func()) { f() }, f) }
 
 // heap describes the memory of the program, including stacks, in bytes.

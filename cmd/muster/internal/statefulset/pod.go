@@ -1,7 +1,7 @@
 // Package statefulset lets a member run as a pod of a Kubernetes StatefulSet, without an
 // operator. It takes three things from the Kubernetes API:
 //
-//   - The number of replicas. It names the founders of a new cluster. When it is lowered,
+//   - The number of replicas. That many pods found a new cluster. When it is lowered,
 //     the leader removes the surplus members, whose pods keep running until then.
 //   - The Secret NAME-cluster, where NAME is the name of the StatefulSet. The pods store the
 //     join token and the cluster ID in it. Once it has an ID, no pod founds a cluster.
@@ -29,7 +29,7 @@ import (
 const (
 	// pollInterval is the time between two reads of the number of replicas.
 	pollInterval = 2 * time.Second
-	// startTime is how long a starting pod tries to reach the API before it goes on without.
+	// startTime is how long a starting pod tries to reach the API before it starts anyway.
 	startTime = 10 * time.Second
 )
 
@@ -66,8 +66,8 @@ func New(cfg muster.Config, zoneLabel string, env map[string]string, log *slog.L
 	return p, err
 }
 
-// ordinal returns the number of the named pod in the StatefulSet set, or -1 if the name
-// doesn't belong to that StatefulSet.
+// ordinal returns the number at the end of a pod's name, or -1 if the pod doesn't belong
+// to the given StatefulSet.
 func ordinal(set, name string) int {
 	n, err := strconv.Atoi(strings.TrimPrefix(name, set+"-"))
 	if err != nil || n < 0 || name != set+"-"+strconv.Itoa(n) {
@@ -140,7 +140,8 @@ func (p *Pod) Config(s Settings) muster.Config {
 
 // SetDataAside renames the data directory of a member that was removed, so that the pod can
 // join as a new member. The directory may be the last copy of the data, so [Pod.Run] deletes
-// it only after the pod has joined the same generation of the same cluster.
+// it only after the pod has joined the same cluster, and only if that cluster has not been
+// re-formed by `muster recover` since.
 func (p *Pod) SetDataAside() error {
 	old, err := muster.Inspect(p.base.DataDir)
 	if err != nil {

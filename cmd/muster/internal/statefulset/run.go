@@ -64,9 +64,9 @@ func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 	return nil
 }
 
-// BeforeStop returns when a member that was told to stop may do so. A surplus member keeps
-// running, because its removal may need its vote. The caller must end ctx when m has stopped,
-// and must let [Pod.Run] continue meanwhile.
+// BeforeStop blocks until m may stop. If the StatefulSet no longer includes this pod, m must
+// run until the leader has removed it, because the removal may need its vote.
+// The caller must end ctx when m has stopped, and must let [Pod.Run] continue meanwhile.
 func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 	st := m.Status()
 	if st.ClusterID.IsZero() {

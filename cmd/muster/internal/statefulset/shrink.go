@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// surplus reports whether the named member must be removed because the StatefulSet set no
-// longer includes its pod. Zero replicas stop a cluster and remove nobody.
+// surplus reports whether the named member must be removed because the StatefulSet no
+// longer includes its pod. Scaling to zero only stops the cluster, and removes no member.
 func surplus(set, name string, replicas int) bool {
 	return replicas > 0 && ordinal(set, name) >= replicas
 }

@@ -10,7 +10,7 @@ import { observe, showEvents } from "./timeline.js";
 
 // A failure must show within two seconds. The member that serves the page waits up to a second for
 // the other members, so it counts as unreachable only after a longer silence. Requests for the status
-// overlap, so that a member that hangs does not delay the news of a second failure.
+// overlap, so that a member that hangs does not delay showing a second failure.
 const statusIntervalMs = 400;
 const maxStatusRequests = 3; // in flight; a browser opens at most six connections to a member
 const silenceMs = 1400;

@@ -95,7 +95,7 @@ export async function editKey(key, current, draft) {
       if (!(await confirmPut(key, value, current))) return false;
       if (await write(() => api.put(key, value, current))) return true;
       current = await withSignIn(() => api.get(key));
-      if (api.exists(current) && current.value === value) return true; // such as by an attempt whose response was lost
+      if (api.exists(current) && current.value === value) return true; // an earlier attempt may have saved it
       reload();
       throw new Error(
         api.exists(current)

@@ -14,7 +14,7 @@ const largeBytes = 256 << 10;
 const maxFileBytes = 10 << 20;
 
 /**
- * Returns an editor. Its function value throws an error if the text has an invalid escape sequence.
+ * Returns an editor. Its method value() throws an error if the text has an invalid escape sequence.
  * @param {Bytes} initial
  */
 export function valueEditor(initial) {

@@ -127,7 +127,7 @@ export function reasons({ why }) {
     }
   }
   const all = [...merged.values()];
-  // The reason for a lost quorum names the unreachable members already, and has the right way out.
+  // The reason for a lost quorum names the unreachable members already, and suggests the right next step.
   return all.some((r) => r.code === "no_quorum_reachable") ? all.filter((r) => r.code !== "peer_unreachable") : all;
 }
 
