@@ -2,7 +2,7 @@
 //
 // Each explanation is an [event.Reason]: a code, a text, and advice for the operator. [Why]
 // and [Survey] are pure functions from the [State] of a node to reasons. The message
-// templates of all reasons are in table.go, from which a test writes the tables of
+// templates of all reasons are in table_*.go, from which a test writes the tables of
 // docs/why.md.
 //
 // The packages in internal/core already know why they wait. They call [Reason] with the
@@ -21,11 +21,11 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Part is the name of a reusable phrase in table.go. If a Part is passed to [Reason] as the
+// Part is the name of a reusable phrase in table_parts.go. If a Part is passed to [Reason] as the
 // value of a placeholder, the phrase is inserted instead of its name.
 type Part string
 
-// Reason builds an explanation for operators from a message template in table.go.
+// Reason builds an explanation for operators from a message template in the table.
 //
 // The key argument selects the template. It is a reason code, with a suffix if the code has
 // several templates, as in "voter_stalled:now". The remaining arguments are name-value

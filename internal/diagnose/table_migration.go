@@ -1,0 +1,13 @@
+package diagnose
+
+// migrationRows holds the reasons about a migration from etcd.
+var migrationRows = []row{
+	{"migrating", "no member takes writes: the cluster follows etcd at {endpoints}",
+		"check with `muster migrate status`, then run `muster migrate finish`"},
+	{"migrating:copying", "no member serves reads or writes: the cluster is copying the data of etcd at {endpoints}",
+		"`muster migrate status` shows the progress"},
+	{"migration_aborted", "no member takes writes: the migration from etcd was aborted, and this copy is no longer updated",
+		"continue with `muster migrate --from {endpoints}`, or start all members with empty data directories"},
+	{"migrated_away", "no member takes writes: a migration to another cluster has stopped them (alarm CORRUPT)",
+		"point the clients at the other cluster; to use this one instead, run `etcdctl alarm disarm`"},
+}

@@ -1,0 +1,15 @@
+package diagnose
+
+// stoppedRows holds the reasons for which a node has stopped.
+var stoppedRows = []row{
+	{"disk_full:stopped", stopped,
+		"free some space on the disk of its data directory, and start it again; acknowledged writes are kept"},
+	{"disk_failed", stopped,
+		"look for disk errors in the system's log. If the disk is sound, start the node again with its directory; otherwise remove the member, and start a new one on another disk"},
+	{"data_damaged", stopped,
+		"put the file back from a copy of this very directory, or remove the member and start it with an empty directory"},
+	{"rolled_back:stopped", stopped, "{fix the cause}"},
+	{"old_generation", stopped, "{fix the cause}"},
+	{"removed", stopped, "to come back, start it with an empty data directory; the old one can't be used again"},
+	{"stopped", stopped, "fix the cause, and start it again with its data directory"},
+}
