@@ -101,7 +101,7 @@ func TestReleasedLibraryDirectory(t *testing.T) {
 func makeLibraryDirectory(t *testing.T, out string) {
 	t.Helper()
 	source, dir := t.TempDir(), filepath.Join(t.TempDir(), "data")
-	testproc.ReleasedFiles(t, source)
+	testproc.LastRelease.Files(t, source)
 	if err := os.CopyFS(filepath.Join(source, "library"), os.DirFS(filepath.Join(releasedData, "library"))); err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func TestMakeReleased(t *testing.T) {
 	if !*makeReleased {
 		t.Skip("only with -make-released")
 	}
-	program := testproc.ReleasedMuster(t)
+	program := testproc.LastRelease.Muster(t)
 	ms := make([]*member, 3)
 	for i := range ms {
 		ms[i] = newMember(t, fmt.Sprint("n", i+1), "--snapshot-log-bytes", "65536", "--bcrypt-cost", "4")
@@ -152,7 +152,7 @@ func TestMakeReleased(t *testing.T) {
 		}
 	}
 	writeReleased(t, dial(t, ms[0]))
-	out := filepath.Join(releasedData, testproc.ReleasedCommit)
+	out := filepath.Join(releasedData, string(testproc.LastRelease))
 	if err := errors.Join(os.RemoveAll(out), os.MkdirAll(out, 0o755)); err != nil {
 		t.Fatal(err)
 	}

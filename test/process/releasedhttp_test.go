@@ -70,6 +70,7 @@ var paths = strings.Fields(`
 	/readyz /readyz/not_stopping /readyz/data_corruption /readyz/serializable_read /readyz/linearizable_read
 	/debug/pprof/ /debug/pprof/cmdline /debug/pprof/heap /debug/pprof/profile?seconds=1 /debug/pprof/symbol /debug/pprof/trace?seconds=0.1
 	/v1/status /v1/why /v1/events /v1/plan /v1/policy /v1/members/n0/remove /v1/members/n0/promote /v1/leave /v1/transfer /v1/abandon-genesis
+	/v1/disk /v1/migration /v1/migration/finish /v1/migration/abort /console /console/api/cluster
 	/v3/auth/authenticate /v3/auth/disable /v3/auth/enable /v3/auth/status
 	/v3/auth/role/add /v3/auth/role/delete /v3/auth/role/get /v3/auth/role/grant /v3/auth/role/list /v3/auth/role/revoke
 	/v3/auth/user/add /v3/auth/user/changepw /v3/auth/user/delete /v3/auth/user/get /v3/auth/user/grant /v3/auth/user/list /v3/auth/user/revoke

@@ -108,14 +108,20 @@ func TestMixedVersions(t *testing.T) {
 	full(t, c, "b", 20)
 }
 
-// The members of a cluster of the last release are replaced one at a time by
-// today's build, while clients write, and one of them goes back to the last
+// The members of a cluster of each release are replaced one at a time by
+// today's build, while clients write, and one of them goes back to that
 // release in between. No acknowledged write is lost, and each member serves
 // beside members of the other release. A node of either release joins a cluster
-// of the other, which takes a snapshot. In the end a member of the last release
+// of the other, which takes a snapshot. In the end a member of the release
 // holds the same as the others after writes of every kind.
 func TestRollingUpgrade(t *testing.T) {
-	today, released := testproc.Muster(t), testproc.ReleasedMuster(t)
+	for _, release := range testproc.Releases {
+		t.Run(string(release), func(t *testing.T) { rollingUpgrade(t, release) })
+	}
+}
+
+func rollingUpgrade(t *testing.T, release testproc.Release) {
+	today, released := testproc.Muster(t), release.Muster(t)
 	t.Parallel() // now that the compiler has had all cores
 	ms := founders(t, 3)
 	for _, m := range ms {

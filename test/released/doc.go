@@ -3,14 +3,14 @@
 //
 //   - api/ uses everything that a release's packages export, with its types, so
 //     that it compiles only as long as programs written for that release do.
-//   - The examples of the last release are compiled with today's library and run.
+//   - The examples of each release are compiled with today's library and run.
 //   - cmd/muster/testdata/released lists the commands, flags, variables,
 //     configuration keys and JSON fields; a test in cmd/muster looks for them.
 //   - test/process/testdata/released has what a release wrote to disk, its metrics
 //     and its HTTP paths; tests in test/process read them, and upgrade a running
 //     cluster of the release.
 //
-// To add the next release, set ReleasedCommit in internal/testkit/testproc/released.go
+// To add the next release, add it to Releases in internal/testkit/testproc/released.go
 // and run
 //
 //	go test ./test/released ./test/process -run TestMakeReleased -make-released

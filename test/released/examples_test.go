@@ -16,12 +16,18 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// The example programs of the last release compile with today's library. Three
+// The example programs of each release compile with today's library. Three
 // processes of the counter form a cluster, and each reads what all of them have
 // counted.
 func TestReleasedExamples(t *testing.T) {
+	for _, release := range testproc.Releases {
+		t.Run(string(release), func(t *testing.T) { runExamples(t, release) })
+	}
+}
+
+func runExamples(t *testing.T, release testproc.Release) {
 	source := t.TempDir()
-	testproc.ReleasedFiles(t, source, "examples")
+	release.Files(t, source, "examples")
 	all, err := filepath.Glob(filepath.Join(source, "examples", "*"))
 	if err != nil {
 		t.Fatal(err)

@@ -35,7 +35,7 @@ func TestMakeReleased(t *testing.T) {
 		t.Skip("only with -make-released")
 	}
 	source := t.TempDir()
-	testproc.ReleasedFiles(t, source)
+	testproc.LastRelease.Files(t, source)
 	makeAPI(t, source)
 	makeInterface(t, source)
 }
@@ -55,7 +55,7 @@ func makeInterface(t *testing.T, source string) {
 			t.Fatal(err)
 		}
 	}
-	out, err := filepath.Abs(filepath.Join("../..", command, "testdata/released", testproc.ReleasedCommit+".txt"))
+	out, err := filepath.Abs(filepath.Join("../..", command, "testdata/released", string(testproc.LastRelease)+".txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func makeAPI(t *testing.T, source string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile("api/"+testproc.ReleasedCommit+"_test.go", code, 0o644); err != nil {
+	if err := os.WriteFile("api/"+string(testproc.LastRelease)+"_test.go", code, 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -242,7 +242,7 @@ func (u *usage) source() ([]byte, error) {
 package api
 
 import (
-`, testproc.ReleasedCommit)
+`, string(testproc.LastRelease))
 	for _, p := range slices.Sorted(maps.Keys(u.names)) {
 		if name := u.names[p]; strings.Contains(u.body.String(), name+".") {
 			if name == path.Base(p) {

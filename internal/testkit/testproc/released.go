@@ -16,48 +16,59 @@ import (
 	"testing"
 )
 
-// ReleasedCommit is the commit that today's build must stay compatible with.
-const ReleasedCommit = "cfc75f0"
+// Release is the commit of a release that today's build must stay compatible with.
+type Release string
 
-// ReleasedMuster returns the path of muster as ReleasedCommit builds it, without
+// LastRelease is the newest of [Releases].
+const LastRelease Release = "1e92715"
+
+// Releases lists all releases, oldest first.
+var Releases = []Release{"cfc75f0", LastRelease}
+
+// Muster returns the path of muster as the release builds it, without
 // the race detector. Building takes half a minute of CPU time; the program is
 // kept in the user's cache directory, so that it is built once on each machine.
 // The test is skipped where the repository's history is not available.
-func ReleasedMuster(t testing.TB) string {
+func (r Release) Muster(t testing.TB) string {
 	t.Helper()
-	requireHistory(t)
-	path, err := buildReleased()
+	r.requireHistory(t)
+	path, err := r.build()
 	if err != nil {
 		t.Fatal(err)
 	}
 	return path
 }
 
-// ReleasedFiles writes the files below paths, as they are in ReleasedCommit, to
+// Files writes the files below paths, as they are in the release, to
 // the directory dir. The test is skipped where the repository's history is not
 // available.
-func ReleasedFiles(t testing.TB, dir string, paths ...string) {
+func (r Release) Files(t testing.TB, dir string, paths ...string) {
 	t.Helper()
-	requireHistory(t)
-	if err := extract(dir, paths...); err != nil {
+	r.requireHistory(t)
+	if err := r.extract(dir, paths...); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func requireHistory(t testing.TB) {
+func (r Release) requireHistory(t testing.TB) {
 	t.Helper()
-	if _, err := git("cat-file", "-e", ReleasedCommit+"^{commit}"); err != nil {
-		t.Skipf("needs the repository's history: commit %s is not there: %v", ReleasedCommit, err)
+	if _, err := git("cat-file", "-e", string(r)+"^{commit}"); err != nil {
+		t.Skipf("needs the repository's history: commit %s is not there: %v", r, err)
 	}
 }
 
-var buildReleased = sync.OnceValues(func() (string, error) {
+// buildingRelease keeps parallel tests from building the same release twice.
+var buildingRelease sync.Mutex
+
+func (r Release) build() (string, error) {
+	buildingRelease.Lock()
+	defer buildingRelease.Unlock()
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir()
 	}
 	cache = filepath.Join(cache, "muster-released")
-	program := filepath.Join(cache, strings.Join([]string{ReleasedCommit, runtime.Version(), runtime.GOOS, runtime.GOARCH}, "-"))
+	program := filepath.Join(cache, strings.Join([]string{string(r), runtime.Version(), runtime.GOOS, runtime.GOARCH}, "-"))
 	if _, err := os.Stat(program); !errors.Is(err, fs.ErrNotExist) {
 		return program, err
 	}
@@ -69,31 +80,31 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	defer func() { _ = os.RemoveAll(source) }() // a temporary directory that remains does no harm
-	if err := extract(source); err != nil {
+	if err := r.extract(source); err != nil {
 		return "", err
 	}
 	built := filepath.Join(source, "built")
 	cmd := exec.Command("go", "build", "-o", built, "./cmd/muster")
 	cmd.Dir = source
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build muster of commit %s: %w: %s", ReleasedCommit, err, out)
+		return "", fmt.Errorf("build muster of commit %s: %w: %s", r, err, out)
 	}
 	return program, os.Rename(built, program) // another test may have built the same
-})
+}
 
-// extract writes the files below paths, as of ReleasedCommit, to dir. Without paths it
+// extract writes the files below paths, as of the release, to dir. Without paths it
 // writes the whole tree.
-func extract(dir string, paths ...string) error {
+func (r Release) extract(dir string, paths ...string) error {
 	top, err := git("rev-parse", "--show-toplevel")
 	if err != nil {
 		return err
 	}
-	archive, err := git(append([]string{"-C", strings.TrimSpace(string(top)), "archive", "--format=tar", ReleasedCommit, "--"}, paths...)...)
+	archive, err := git(append([]string{"-C", strings.TrimSpace(string(top)), "archive", "--format=tar", string(r), "--"}, paths...)...)
 	if err != nil {
 		return err
 	}
-	for r := tar.NewReader(bytes.NewReader(archive)); ; {
-		h, err := r.Next()
+	for files := tar.NewReader(bytes.NewReader(archive)); ; {
+		h, err := files.Next()
 		if err == io.EOF {
 			return nil
 		}
@@ -104,7 +115,7 @@ func extract(dir string, paths ...string) error {
 			continue
 		}
 		path := filepath.Join(dir, filepath.FromSlash(h.Name))
-		content, err := io.ReadAll(r)
+		content, err := io.ReadAll(files)
 		if err == nil {
 			err = os.MkdirAll(filepath.Dir(path), 0o755)
 		}
