@@ -88,6 +88,10 @@ type Config struct {
 	// with [Node.SetPolicy] take precedence.
 	Policy cluster.Policy
 
+	// Features lists the features that this version of the program supports; see
+	// [Node.Require]. A later version must list them too.
+	Features cluster.Features
+
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older
 	// log is deleted. Default 64 MiB.
 	SnapshotLogBytes int64

@@ -50,8 +50,8 @@ var (
 	ErrNoWay = errNoWay
 
 	// ErrData means that the data directory can't be used. It is in use, belongs to another node
-	// or program, or is damaged or incomplete; or the error is also an ErrRolledBack or an
-	// ErrOldGeneration. The directory was not changed.
+	// or program, is damaged or incomplete, or requires a feature that this program lacks; or the
+	// error is also an ErrRolledBack or an ErrOldGeneration. The directory was not changed.
 	ErrData = errors.New("data directory refused")
 
 	// ErrRolledBack means that other members know a later run of this node. So its disk was put
@@ -105,7 +105,7 @@ func classify(err error) error {
 		return err
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
-		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin):
+		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported):
 		return fmt.Errorf("%w: %w", ErrData, err)
 	case is(datadir.ErrPinPlace):
 		return fmt.Errorf("%w: %w", ErrConfig, err)

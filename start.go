@@ -93,6 +93,9 @@ func (s *starting) start() (*Node, error) {
 	if _, err := dir.LoadState(&state); err != nil {
 		return nil, err
 	}
+	if err := state.CheckFeatures(cfg.features()); err != nil {
+		return nil, err
+	}
 	if (state.Stage == "" || state.Stage == wire.Blank) && cfg.noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
@@ -160,6 +163,7 @@ func (s *starting) open(dir *datadir.Dir) (node.Config, error) {
 	return node.Config{Config: member.Config{
 		Epoch: dir.Identity().Epoch, Boots: dir.Identity().Boots, Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
+		Features:         cfg.features(),
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 		Disk: member.Disk{Log: log, Snapshots: snapshots, State: dir, Pin: pin, Machine: s.machine, Opened: opened},

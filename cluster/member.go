@@ -161,6 +161,8 @@ type Membership struct {
 	Policy   Policy      `json:"policy,omitzero"`    // the settings that were changed
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID, no duplicates
+
+	Features Features `json:"features,omitempty"` // the features that the cluster requires, oldest first
 }
 
 // Clone returns a copy that shares no memory with m.
@@ -170,6 +172,7 @@ func (m Membership) Clone() Membership {
 	m.Leaving = slices.Clone(m.Leaving)
 	m.Outcomes = slices.Clone(m.Outcomes)
 	m.Policy.LeaderZones = slices.Clone(m.Policy.LeaderZones)
+	m.Features = slices.Clone(m.Features)
 	m.Announced = slices.Clone(m.Announced)
 	for i := range m.Announced {
 		m.Announced[i].PeerURLs = slices.Clone(m.Announced[i].PeerURLs)

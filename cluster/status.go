@@ -25,6 +25,7 @@ type Status struct {
 	Policy    Policy         `json:"policy"`  // the settings that were changed since the cluster was founded
 
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID
+	Features  Features    `json:"features,omitempty"`  // the features that the cluster requires
 }
 
 // Glance is the part of a [Status] that is sent with every response to a

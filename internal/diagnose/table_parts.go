@@ -33,6 +33,7 @@ var parts = map[Part]string{
 
 	"fix":                     "make sure that both belong to the same cluster and run the same release",
 	"fix:generation_conflict": "keep one of the two clusters: stop all members of the other, and start them with empty directories to join; what was acknowledged there is lost",
+	"fix:feature":             "start {name} with the release that the other members run",
 	"fix:token":               "start all nodes of the cluster with the same token (--join-token-file)",
 	"fix:old_generation":      oldGeneration,
 	"fix:new_generation":      oldGeneration,

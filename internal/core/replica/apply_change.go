@@ -73,6 +73,9 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	for _, s := range c.Steps {
 		r.applyStep(index, s)
 	}
+	if c.Require != nil {
+		r.applyRequirement(index, c.Require.Feature)
+	}
 	if len(c.Policy) > 0 {
 		m.Policy, _ = m.Policy.Edited(c.Policy) // check has made sure that it is valid
 		r.eventAt(index, event.PolicyChanged{Settings: c.Policy, Why: c.Why, Index: index})

@@ -20,6 +20,9 @@ const (
 // text, or empty strings. It depends on the arguments only, and gives the same result
 // when the change is proposed and when it is applied.
 func check(m *cluster.Membership, c wire.Change) (code, why string) {
+	if c.Require != nil {
+		return checkRequirement(m, c)
+	}
 	if (len(c.Steps) == 0) == (len(c.Policy) == 0) {
 		return refusedInvalid, "a change has either steps or settings of the policy"
 	}

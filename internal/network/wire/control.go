@@ -15,20 +15,22 @@ type Request struct {
 	Commit  *Commit  `json:"commit,omitempty"`
 	Join    *Join    `json:"join,omitempty"`
 	Change  *Change  `json:"change,omitempty"`
+	Require *Require `json:"require,omitempty"`
 	Reach   *Reach   `json:"reach,omitempty"`
 }
 
 // Response is the response to a [Request]. Exactly one field is set: either Nack, or
 // the field with the same name as the request's field.
 type Response struct {
-	Probe   *ProbeReply  `json:"probe,omitempty"`
-	Promise *Promise     `json:"promise,omitempty"`
-	Accept  *AcceptReply `json:"accept,omitempty"`
-	Commit  *CommitReply `json:"commit,omitempty"`
-	Join    *JoinReply   `json:"join,omitempty"`
-	Change  *ChangeReply `json:"change,omitempty"`
-	Reach   *ReachReply  `json:"reach,omitempty"`
-	Nack    *Nack        `json:"nack,omitempty"`
+	Probe   *ProbeReply   `json:"probe,omitempty"`
+	Promise *Promise      `json:"promise,omitempty"`
+	Accept  *AcceptReply  `json:"accept,omitempty"`
+	Commit  *CommitReply  `json:"commit,omitempty"`
+	Join    *JoinReply    `json:"join,omitempty"`
+	Change  *ChangeReply  `json:"change,omitempty"`
+	Require *RequireReply `json:"require,omitempty"`
+	Reach   *ReachReply   `json:"reach,omitempty"`
+	Nack    *Nack         `json:"nack,omitempty"`
 }
 
 // Nack says why a request was not carried out.
@@ -188,8 +190,9 @@ type Change struct {
 	Forwarded bool   `json:"forwarded,omitempty"` // a member has forwarded it to the leader
 
 	// Policy holds the policy settings to change, keyed by setting name (see
-	// cluster.PolicyKeys). A change sets either Policy or Steps.
+	// cluster.PolicyKeys). A change sets one of Steps, Policy and Require.
 	Policy     map[string]string `json:"policy,omitempty"`
+	Require    *Requirement      `json:"require,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
 }
 

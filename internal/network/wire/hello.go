@@ -68,6 +68,8 @@ type Hello struct {
 	// directory. The ID comes from the pin file, which is kept outside that directory.
 	Pin   cluster.ClusterID `json:"pin,omitzero"`
 	Token []byte            `json:"token,omitempty"` // see Proof
+
+	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 }
 
 // Run returns the identifier of the sender's current run, the time from its start
@@ -123,7 +125,8 @@ const (
 
 	RefusedGenerationConflict RefusalCode = "generation_conflict" // the cluster was re-formed twice, around different members
 
-	RefusedToken RefusalCode = "token" // the sender has another join token
+	RefusedToken   RefusalCode = "token"   // the sender has another join token
+	RefusedFeature RefusalCode = "feature" // the sender lacks a feature that the cluster requires
 
 	// The following codes are for TLS connections that failed before the Hello.
 	RefusedTLSExpired     RefusalCode = "tls_certificate_expired"

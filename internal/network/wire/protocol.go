@@ -9,17 +9,16 @@ import "fmt"
 //
 // A change that a member of the previous release can't read needs a new
 // version. Add the version to the list below and to the table in
-// ARCHITECTURE.md, and send the new content only
-//   - to a peer whose connection has that version ([Hello.Agreed]),
-//     if the content is for this peer alone;
-//   - when all members have that version (View.Protocol in package member),
-//     if the content goes into the log or needs every member.
+// ARCHITECTURE.md, and send the new content only to a peer whose connection
+// has that version ([Hello.Agreed]). Content that goes into the log needs a
+// feature instead; see [LibraryFeatures].
 //
 // Versions:
 //   - 1: commit cfc75f0
 //   - 2: followers report to their leader that their disk or state machine has
 //     stalled ([Stall])
-const MinProtocol, MaxProtocol = 1, 2
+//   - 3: required features ([Require])
+const MinProtocol, MaxProtocol = 1, 3
 
 // GenesisProtocol is the version in a [Genesis] record. It stays 1 as long as
 // the record has the same form: founders of different releases must be able to

@@ -14,6 +14,10 @@ func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.cfg.Cluster, ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version,
+		Features: v.cfg.Features,
+	}
+	if len(v.required) > 0 {
+		h.Protocol = max(h.Protocol, wire.FeaturesProtocol)
 	}
 	if h.Stage == wire.Blank || h.Stage == wire.Promised || h.Stage == wire.Accepted {
 		h.ClusterID = cluster.ClusterID{}
@@ -78,6 +82,9 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	}
 	if !peer.ClusterID.IsZero() && peer.ClusterID != mine {
 		return wire.RefusedClusterID, fmt.Sprintf("it belongs to cluster %s, but %s belongs to %s; two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.cfg.Cluster), 0
+	}
+	if code, why = v.checkFeatures(peer); code != "" {
+		return code, why, 0
 	}
 	if code, why = v.checkRun(peer); code != "" && (code != wire.RefusedMoving || !inbound || !control) {
 		return code, why, 0

@@ -19,7 +19,7 @@ func (m *Member) driveFormation() {
 		next.Durable = *eff.Save
 		if eff.Joined != nil {
 			next.Hint = eff.Joined.Membership
-			next.Generation = next.Hint.Generation
+			next.Generation, next.Features = next.Hint.Generation, next.Hint.Features
 			if !m.adoptRuns(eff.Joined.Met) {
 				return
 			}

@@ -18,6 +18,8 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Nack: &wire.Nack{Code: "stopped", Reason: "the node is stopping"}})
 	case code != "" && req.Probe == nil:
 		reply(wire.Response{Nack: &wire.Nack{Code: string(code), Reason: why}})
+	case req.Require != nil:
+		reply(m.handleRequire(peer, *req.Require))
 	case req.Join != nil:
 		m.handleJoin(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
 	case req.Change != nil && (!m.InCluster() || peer.ClusterID != m.view.Status.ClusterID):

@@ -28,6 +28,8 @@ type Config struct {
 	Version string   // version of the program, shown to peers
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves that it has the first; empty if no token is required
 
+	Features cluster.Features // the features that this program supports
+
 	Heartbeat     time.Duration // time between two calls of Tick
 	ElectionTicks int
 	Policy        cluster.Policy // for settings that the cluster's policy leaves at their default

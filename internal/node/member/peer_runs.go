@@ -26,7 +26,6 @@ type peerRuns struct {
 // a connection.
 type peerRun struct {
 	run        wire.Run
-	protocol   int    // version agreed on with that run; 0 if this node has not seen its Hello since it started
 	movedBoot  string // a later run at another address, after nobody responded at the old one
 	copiedBoot string // a run that began while an earlier one was still running, so on a copy of the disk
 }
@@ -95,19 +94,19 @@ func (v *View) RolledBack(peer wire.Hello) *wire.Refusal {
 }
 
 // newRun reports whether the peer is a member that has restarted, or is connecting for
-// the first time since this node started.
+// the first time.
 func (v *View) newRun(peer wire.Hello) bool {
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || len(peer.Boots) == 0 {
 		return false
 	}
 	last, known := v.known[peer.Self.NodeID]
-	return (last.run != peer.Run() || last.protocol == 0) && (known || v.isMember(peer.Self.NodeID) || len(v.known) < maxPeerAddrs)
+	return last.run != peer.Run() && (known || v.isMember(peer.Self.NodeID) || len(v.known) < maxPeerAddrs)
 }
 
 func (m *Member) recordRun(peer wire.Hello) {
 	id := peer.Self.NodeID
 	r := m.runs.known[id]
-	r.run, r.protocol, r.movedBoot = peer.Run(), peer.Agreed(), ""
+	r.run, r.movedBoot = peer.Run(), ""
 	m.runs.known = m.runs.known.with(id, r)
 	m.saveRuns()
 }

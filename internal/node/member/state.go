@@ -59,6 +59,8 @@ type State struct {
 	Outdated string `json:"outdated,omitempty"`
 	// Newer is the generation number of the re-formed cluster, if Outdated is set.
 	Newer uint64 `json:"newer,omitempty"`
+	// Features lists the features that the cluster requires, or is about to require.
+	Features cluster.Features `json:"features,omitempty"`
 }
 
 func (m *Member) load() error {

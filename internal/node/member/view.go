@@ -28,7 +28,8 @@ type View struct {
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
 	peerAddrs  map[cluster.NodeID]string
 	known      runsByID
-	reformedBy cluster.NodeID // the member around which the cluster was last re-formed
+	required   cluster.Features // see State.Features
+	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
 }
 
 func (v *View) run() wire.Run { return wire.Run{Epoch: v.cfg.Epoch, Boot: v.cfg.Boots[0]} }
@@ -43,25 +44,6 @@ func (v *View) isMember(id cluster.NodeID) bool {
 
 func (v *View) leaving(id cluster.NodeID) bool {
 	return slices.ContainsFunc(v.Membership.Leaving, func(m cluster.Member) bool { return m.ID == id })
-}
-
-// PeerProtocol returns the protocol version that this node and the member with this ID have
-// agreed on. It is wire.MinProtocol until this node has seen the member's Hello; a node
-// remembers versions only until it restarts.
-func (v *View) PeerProtocol(id cluster.NodeID) int {
-	return max(v.known[id].protocol, wire.MinProtocol)
-}
-
-// Protocol returns the highest protocol version that all members speak, as far as this node
-// knows.
-func (v *View) Protocol() int {
-	lowest := wire.MaxProtocol
-	for _, m := range slices.Concat(v.Membership.Members, v.Membership.Leaving) {
-		if m.ID != v.cfg.Self.NodeID {
-			lowest = min(lowest, v.PeerProtocol(m.ID))
-		}
-	}
-	return lowest
 }
 
 // Addr returns the last known peer address of a member.
@@ -99,6 +81,7 @@ func (m *Member) publish() {
 	}
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
 	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
+	v.Status.Features, v.required = v.Membership.Features, m.state.Features
 	v.Status.LogBytes = m.disk.Log.Size()
 	if m.snapshots.taking {
 		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat

@@ -24,4 +24,6 @@
 // that of the format in decimal, a space, and the body exactly as it is in the file:
 //
 //	{"format":1,"crc32c":"d5a6e95a","body":{…}}
+//
+// Format 2 has the same form. It marks a state that earlier releases must not open.
 package datadir

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	format      = 1
+	maxFormat   = 2        // highest format version that this build reads
 	maxDocument = 16 << 20 // size limit of a file in bytes
 )
 
@@ -31,7 +31,15 @@ func sum(format int, body []byte) string {
 	return fmt.Sprintf("%08x", crc32.Checksum(covered, crc32.MakeTable(crc32.Castagnoli)))
 }
 
+// versioned is a value that chooses the format version of its file. Other values are
+// stored with version 1.
+type versioned interface{ Format() int }
+
 func encode(v any) ([]byte, error) {
+	format := 1
+	if v, ok := v.(versioned); ok {
+		format = v.Format()
+	}
 	body, err := json.Marshal(v)
 	if err != nil {
 		return nil, err
@@ -53,10 +61,10 @@ func decode(path string, b []byte, v any) error {
 	if d.CRC32C != sum(d.Format, d.Body) {
 		return bad("its checksum does not match")
 	}
-	if d.Format > format {
-		return fmt.Errorf("%s has format %d, written by a newer muster; this build reads %d", path, d.Format, format)
+	if d.Format > maxFormat {
+		return fmt.Errorf("%s has format %d, written by a newer muster; this build reads %d", path, d.Format, maxFormat)
 	}
-	if d.Format != format {
+	if d.Format < 1 {
 		return bad(fmt.Sprintf("format %d", d.Format))
 	}
 	if err := json.Unmarshal(d.Body, v); err != nil {

@@ -1,0 +1,32 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// checkRequirement refuses to require a feature that a member has not recorded. Such a
+// member was added after the others were asked, and may be unable to apply the feature.
+func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
+	if len(c.Steps)+len(c.Policy) > 0 {
+		return refusedInvalid, "a change that requires a feature can't change anything else"
+	}
+	for _, mem := range m.Members {
+		if !slices.Contains(c.Require.RecordedBy, mem.ID) {
+			return wire.CodeNotRecorded, fmt.Sprintf("member %s has not recorded the feature %q", mem.Name, c.Require.Feature)
+		}
+	}
+	return "", ""
+}
+
+// applyRequirement adds f to the features that the cluster requires.
+func (r *Replica) applyRequirement(index uint64, f cluster.Feature) {
+	if m := &r.membership; !m.Features.Has(f) {
+		m.Features = append(slices.Clip(m.Features), f)
+		r.eventAt(index, event.FeatureRequired{Feature: f, Index: index})
+	}
+}

@@ -1,0 +1,32 @@
+package wire
+
+import "github.com/musterhq/muster/cluster"
+
+// FeatureJoinPolicy is the setting "join" of the roster policy.
+const FeatureJoinPolicy cluster.Feature = "muster/join-policy"
+
+// LibraryFeatures lists the features that this build supports with any state machine. A
+// new feature also gets a line in ARCHITECTURE.md.
+var LibraryFeatures = cluster.Features{FeatureJoinPolicy}
+
+// FeaturesProtocol is the first protocol version with required features. A member that
+// requires a feature speaks no lower version, so that earlier releases refuse it.
+const FeaturesProtocol = 3
+
+// Require asks a member to record a required feature in its data directory.
+type Require struct {
+	Feature cluster.Feature `json:"feature"`
+}
+
+// RequireReply is the response to [Require]. The record is durable.
+type RequireReply struct{}
+
+// Requirement is the content of a [Change] that makes the cluster require a feature.
+type Requirement struct {
+	Feature    cluster.Feature  `json:"feature"`
+	RecordedBy []cluster.NodeID `json:"recorded_by"` // the members that have responded to Require
+}
+
+// CodeNotRecorded is the code with which a [Requirement] is refused if a member is missing
+// from RecordedBy.
+const CodeNotRecorded = "feature_not_recorded"

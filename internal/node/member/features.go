@@ -1,0 +1,67 @@
+package member
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// ErrUnsupported means that the data directory requires a feature that this program lacks.
+var ErrUnsupported = errors.New("the cluster requires a feature that this program does not support")
+
+// Format returns the format version of the state file. Releases that know nothing of
+// features would ignore State.Features, but they refuse version 2.
+func (s State) Format() int {
+	if len(s.Features) > 0 {
+		return 2
+	}
+	return 1
+}
+
+// CheckFeatures returns [ErrUnsupported] if a required feature is not supported. It must be
+// called before the state machine is opened.
+func (s *State) CheckFeatures(supported cluster.Features) error {
+	if missing := s.Features.Without(supported); len(missing) > 0 {
+		return fmt.Errorf("%w: %q; start the release that the other members run", ErrUnsupported, missing[0])
+	}
+	return nil
+}
+
+// RecordFeature durably records that the cluster requires f. From then on, this member
+// refuses nodes without f, and a program without f refuses this data directory.
+func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
+	if !m.cfg.Features.Has(f) {
+		return wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedFeature), Reason: "this program does not support it"}}
+	}
+	if !m.state.Features.Has(f) {
+		next := m.state
+		next.Features = append(slices.Clip(next.Features), f)
+		if m.failed || !m.save(next) {
+			return wire.Response{Nack: &wire.Nack{Code: "stopped", Reason: "the node is stopping"}}
+		}
+		m.publish()
+	}
+	return wire.Response{Require: &wire.RequireReply{}}
+}
+
+// handleRequire responds to a peer's [wire.Require].
+func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
+	if !m.InCluster() || peer.ClusterID != m.state.ClusterID {
+		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+	}
+	return m.RecordFeature(r.Feature)
+}
+
+// checkFeatures returns a refusal code and an explanation if the peer lacks a required
+// feature.
+func (v *View) checkFeatures(peer wire.Hello) (wire.RefusalCode, string) {
+	missing := v.required.Without(peer.Features)
+	if len(missing) == 0 {
+		return "", ""
+	}
+	return wire.RefusedFeature, fmt.Sprintf("the cluster requires the feature %q, which the release of %s does not support",
+		missing[0], peer.Self.Name)
+}
