@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -73,9 +74,9 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 
 // listen opens a listener for each endpoint. If any fails, it closes the others. purpose
 // and flag appear in the error message.
-func listen(endpoints []*endpoint, purpose, flag string) (err error) {
+func listen(ctx context.Context, endpoints []*endpoint, purpose, flag string) (err error) {
 	for i, e := range endpoints {
-		if e.Listener, err = e.open(); err != nil {
+		if e.Listener, err = e.open(address.NetworkOf(ctx)); err != nil {
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag), closeAll(endpoints[:i]))
 		}
 	}
@@ -93,7 +94,10 @@ func listeners(endpoints []*endpoint) (out []net.Listener) {
 
 // open starts to listen. It replaces the file of a Unix socket if nobody listens on
 // it: a process that was killed leaves the file behind.
-func (e *endpoint) open() (net.Listener, error) {
+func (e *endpoint) open(network address.Network) (net.Listener, error) {
+	if network.Listen != nil {
+		return network.Listen(e.addr)
+	}
 	if !e.unix {
 		return net.Listen("tcp", e.addr)
 	}

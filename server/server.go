@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/lessor"
 	"github.com/musterhq/muster/internal/migration"
 	"github.com/musterhq/muster/kv"
@@ -68,6 +69,7 @@ type Server struct {
 	migrator  *migration.Migrator
 	advertise string // the first address for clients
 
+	network   address.Network
 	ports     []net.Listener // for clients
 	listener  *listener.Splitter
 	grpcBytes listener.ByteCounts
@@ -115,10 +117,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := listen(clients, "clients", "--listen"); err != nil {
+	if err := listen(ctx, clients, "clients", "--listen"); err != nil {
 		return nil, err
 	}
-	if err := listen(monitoring, "metrics", "--listen-metrics"); err != nil {
+	if err := listen(ctx, monitoring, "metrics", "--listen-metrics"); err != nil {
 		return nil, errors.Join(err, closeAll(clients))
 	}
 	closePorts := func() error { return errors.Join(closeAll(clients), closeAll(monitoring)) }
@@ -150,6 +152,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	s := newServer(cfg, node, store, cb, auth, tracer)
 	s.advertise, _, _ = strings.Cut(advertised, ",")
+	s.network = address.NetworkOf(ctx)
 	s.serve(clients, monitoring)
 	return s, nil
 }

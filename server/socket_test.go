@@ -91,7 +91,7 @@ func TestSocketsThatCantBeHad(t *testing.T) {
 	for addr, want := range map[string]string{"unix://" + busy: "another process listens there", "unix://" + file: "which is not a socket"} {
 		clients, _, err := Config{Listen: addr}.endpoints()
 		if err == nil {
-			err = listen(clients, "clients", "--listen")
+			err = listen(t.Context(), clients, "clients", "--listen")
 		}
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", addr, err)

@@ -235,6 +235,9 @@ func (s *Server) askMember(ctx context.Context, m cluster.Member, path string, v
 		return err
 	}
 	url, dial := clientURL(m.ClientAddr)
+	if dial == nil {
+		dial = s.network.Dial
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+path, nil)
 	if err != nil {
 		return fmt.Errorf("invalid client address %s: %w", m.ClientAddr, err)

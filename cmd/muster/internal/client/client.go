@@ -131,7 +131,7 @@ func (c *Client) request(ctx context.Context, endpoint, method, path string, bod
 	if c.user != "" && method != http.MethodGet { // reading needs no user
 		req.SetBasicAuth(c.user, c.password)
 	}
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls}
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(ctx).Dial}
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		return requestError(method, endpoint, err)
