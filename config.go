@@ -120,6 +120,13 @@ type Config struct {
 	// time.
 	JoinToken string
 
+	// Confidential reports whether the state machine now restricts who may read its data. While
+	// it returns true, the default of Policy.Join is [cluster.JoinApproved]. The default stays
+	// open, with a warning, in a cluster whose data was confidential before its members set this
+	// field. Confidential is called concurrently with the state machine and must not block.
+	// Default: never.
+	Confidential func() bool
+
 	// Answer handles a request (a question) that a member sends with [Node.Ask]. Answer may be
 	// called before Start returns, and concurrently, with up to 64 calls per sender. ctx ends
 	// when the sender stops waiting or this node closes; Close waits for all calls. Answer may

@@ -164,6 +164,8 @@ func (s *starting) open(dir *datadir.Dir) (node.Config, error) {
 		Epoch: dir.Identity().Epoch, Boots: dir.Identity().Boots, Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
 		Features:         cfg.features(),
+		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.CAFile != "",
+		Confidential:     cfg.Confidential,
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 		Disk: member.Disk{Log: log, Snapshots: snapshots, State: dir, Pin: pin, Machine: s.machine, Opened: opened},

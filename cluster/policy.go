@@ -40,7 +40,22 @@ type Policy struct {
 	// operator, or "" if they aren't. Changes that operators request are still
 	// made.
 	Paused string `json:"paused,omitempty"`
+	// Join says which new nodes are added. The default is [JoinApproved] while the data is
+	// confidential (see Config.Confidential in package muster), and otherwise [JoinOpen].
+	Join JoinPolicy `json:"join,omitempty"`
 }
+
+// JoinPolicy says which new nodes a cluster adds.
+type JoinPolicy string
+
+const (
+	// JoinOpen adds every node that may connect to the peer port.
+	JoinOpen JoinPolicy = "open"
+	// JoinApproved adds a node that has a join token or a certificate of the cluster's
+	// authority, was announced, or has the name and address of a member. Until a member is
+	// removed, it also adds the nodes at the leader's seeds.
+	JoinApproved JoinPolicy = "approved"
+)
 
 // DefaultTargetVoters is the number of voters that a cluster aims for if
 // [Policy.TargetVoters] is 0. A cluster with too few members aims for 3 voters, or 1.
@@ -80,7 +95,7 @@ func (d *Duration) UnmarshalText(b []byte) error {
 
 // PolicyKeys returns the keys of all settings, sorted.
 func PolicyKeys() []string {
-	return []string{"dead-after", "floor", "join-expiry", "leader-zones", "paused", "remove-after", "stability", "target-voters"}
+	return []string{"dead-after", "floor", "join", "join-expiry", "leader-zones", "paused", "remove-after", "stability", "target-voters"}
 }
 
 // Set changes one setting. An empty value restores the default. After an error
@@ -118,6 +133,10 @@ func (p *Policy) set(key, value string) error {
 		p.LeaderZones, err = zones(value)
 	case "paused":
 		p.Paused = value
+	case "join":
+		if p.Join = JoinPolicy(value); value != "" && p.Join != JoinOpen && p.Join != JoinApproved {
+			err = fmt.Errorf("%q: want %s or %s", value, JoinOpen, JoinApproved)
+		}
 	default:
 		return fmt.Errorf("unknown setting %q: the settings are %s", key, strings.Join(PolicyKeys(), ", "))
 	}
@@ -147,6 +166,8 @@ func (p *Policy) Get(key string) string {
 		return strings.Join(p.LeaderZones, ",")
 	case "paused":
 		return p.Paused
+	case "join":
+		return string(p.Join)
 	}
 	return ""
 }

@@ -151,6 +151,7 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	mux.HandleFunc("POST /v1/policy", s.admin(s.setPolicy))
 	mux.HandleFunc("POST /v1/members/{id}/remove", s.admin(s.remove))
 	mux.HandleFunc("POST /v1/members/{id}/promote", s.admin(s.promote))
+	mux.HandleFunc("POST /v1/approve", s.admin(s.approve))
 	mux.HandleFunc("POST /v1/leave", s.admin(s.leave))
 	mux.HandleFunc("POST /v1/transfer", s.admin(s.transfer))
 	mux.HandleFunc("POST /v1/abandon-genesis", s.admin(s.abandonGenesis))

@@ -135,6 +135,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
 	nc.ClientAdvertise = advertised
+	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cb.addTo(&nc)
 	ctx = cfg.Tracing.nodeContext(ctx)
 	node, err := muster.Start(ctx, nc, store)
@@ -185,9 +186,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
-	}
-	if cfg.Node.PeerTLS.CertFile != "" || cfg.Node.PeerTLS.Auto {
-		api.PeerScheme = "https"
+		PeerScheme: cfg.peerScheme(),
 	}
 	if cfg.Limits.QuotaBytes > 0 {
 		s.quota = quota.New(cfg.Limits.QuotaBytes, store)
@@ -242,19 +241,6 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	s.callbacks.server.Store(s)
 	s.leases.Nudge() // the leader may have changed before
 	go s.stopWithNode()
-}
-
-// peerPortWarning returns a warning if members use TLS, but the configuration still lets
-// anybody who can reach the peer port join the cluster.
-func peerPortWarning(n muster.Config) string {
-	const join = ": whoever reaches the peer port can join the cluster"
-	switch {
-	case n.PeerTLS.Auto:
-		return "connections between members are encrypted, but not authenticated (--peer-auto-tls)" + join
-	case n.PeerTLS.SystemRoots && n.JoinToken == "":
-		return "members that connect to others show no certificate, because the cluster has no authority of its own (--peer-tls-ca)" + join + ". Use --join-token-file to prevent that"
-	}
-	return ""
 }
 
 // stopWithNode waits for the node to stop, and then stops the server. Requests in flight,

@@ -99,7 +99,8 @@ find each other, form a cluster, and replace members that fail.
 		{"Read and write keys:", []*cobra.Command{a.delCommand(), a.getCommand(), a.putCommand()}},
 		{"Inspect the cluster:", []*cobra.Command{a.healthcheckCommand(), a.membersCommand(), a.planCommand(), a.statusCommand(), a.versionCommand(), a.whyCommand()}},
 		{"Change the cluster:", []*cobra.Command{
-			a.leaveCommand(), a.pauseCommand(), a.policyCommand(), a.promoteCommand(), a.removeCommand(), a.resumeCommand(), a.transferCommand(),
+			a.approveCommand(), a.leaveCommand(), a.pauseCommand(), a.policyCommand(),
+			a.promoteCommand(), a.removeCommand(), a.resumeCommand(), a.transferCommand(),
 		}},
 		{"Backup, recovery and migration:", []*cobra.Command{a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand()}},
 	} {

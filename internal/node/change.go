@@ -97,6 +97,15 @@ func membershipErr(v *member.View) error {
 
 // SetPolicy changes settings of the cluster's policy; see cluster.PolicyKeys.
 func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why string) error {
+	if _, ok := edits["join"]; ok {
+		// Invalid settings must not make the cluster require the feature.
+		if _, err := n.live.view.Load().Membership.Policy.Edited(edits); err != nil {
+			return &RefusedError{Code: "invalid", Reason: err.Error()}
+		}
+		if err := n.Require(ctx, wire.FeatureJoinPolicy); err != nil {
+			return err
+		}
+	}
 	_, err := n.Change(ctx, wire.Change{Policy: edits, Why: why})
 	return err
 }

@@ -154,6 +154,8 @@ func (f *Formation) explainJoining() event.Reason {
 		key, cause = whyRefused, j.Reason
 	case j.Code == whyRateLimited:
 		key, cause = whyRateLimited, j.Reason
+	case j.Code == "not_approved":
+		key, cause = "not_approved:self", j.Reason
 	case j.Code == "unreachable":
 		key, cause = key+":unreachable", j.Reason
 	default:

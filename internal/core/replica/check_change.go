@@ -30,6 +30,9 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		if _, err := m.Policy.Edited(c.Policy); err != nil {
 			return refusedInvalid, err.Error()
 		}
+		if _, ok := c.Policy["join"]; ok && !m.Features.Has(wire.FeatureJoinPolicy) {
+			return refusedInvalid, "the setting join needs a newer release on every member"
+		}
 		return "", ""
 	}
 	voters := len(m.Voters())

@@ -76,6 +76,10 @@ func (r *Replica) leads() bool {
 	return r.termStart > 0 && r.basic.GetCommit() >= r.termStart
 }
 
+// LeadsUpToDate reports whether this member leads and has applied all entries of earlier
+// terms.
+func (r *Replica) LeadsUpToDate() bool { return r.termStart > 0 && r.applied >= r.termStart }
+
 // CampaignAtStart starts an election without waiting for the election timeout, if this member
 // is the only voter, or the first founder of a cluster with an empty log. There can be no
 // leader to disturb then.

@@ -70,6 +70,8 @@ type Hello struct {
 	Token []byte            `json:"token,omitempty"` // see Proof
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
+
+	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
 }
 
 // Run returns the identifier of the sender's current run, the time from its start

@@ -14,7 +14,7 @@ func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.cfg.Cluster, ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version,
-		Features: v.cfg.Features,
+		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault,
 	}
 	if len(v.required) > 0 {
 		h.Protocol = max(h.Protocol, wire.FeaturesProtocol)
@@ -122,7 +122,7 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedNewGeneration {
 		return true
 	}
-	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer))
+	return (refusal == nil || refusal.Code.Temporary()) && (v.newAddress(peer) || v.newRun(peer) || v.newJoinDefault(peer))
 }
 
 // PeerConnected handles the Hello of a peer that has moved or restarted. It records the peer's
@@ -142,6 +142,9 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 		return
 	default:
 		return
+	}
+	if m.view.newJoinDefault(peer) {
+		m.saveApprovalByDefault()
 	}
 	newAddress, newRun := m.view.newAddress(peer), m.view.newRun(peer)
 	switch code, _ := m.view.checkRun(peer); {

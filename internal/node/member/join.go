@@ -68,7 +68,8 @@ func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinRe
 	}
 }
 
-// joinAsLeader adds a node when its turn has come and the leader can reach it.
+// joinAsLeader adds a node when its turn has come, the leader can reach it, and the policy
+// admits it.
 func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 	if m.view.isMember(j.Self.NodeID) {
 		m.addLearner(j, reply)
@@ -86,6 +87,11 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		case hello.Self.Incarnation != j.Self.Incarnation:
 			why = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
 		default:
+			if wait := m.checkApproval(j.Self); wait != nil {
+				m.rep.DequeueJoin(j.Self.NodeID)
+				reply(*wait)
+				return
+			}
 			m.addLearner(j, reply)
 			return
 		}

@@ -28,7 +28,9 @@ type Config struct {
 	Version string   // version of the program, shown to peers
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves that it has the first; empty if no token is required
 
-	Features cluster.Features // the features that this program supports
+	Features     cluster.Features // the features that this program supports
+	PeersTrusted bool             // every peer has shown a token or a certificate of the cluster's authority
+	Confidential func() bool      // see muster.Config; may be nil
 
 	Heartbeat     time.Duration // time between two calls of Tick
 	ElectionTicks int
@@ -65,6 +67,7 @@ type Member struct {
 	probeAgain string   // address that probeUnknown probes next, or "" for the next in turn
 	nextPeer   int      // counts the members that were asked without a leader
 	snapshots  snapshots
+	approvals  approvals
 	writing    int               // unfinished jobs of the Writer
 	commit     *raftpb.HardState // not written yet, because only its commit index is new
 	view       *View             // as last published
@@ -201,6 +204,9 @@ func (m *Member) Read() (token uint64) {
 func (m *Member) Drive() {
 	if m.rep == nil && !m.failed {
 		m.driveFormation()
+	}
+	if m.rep != nil {
+		m.updateJoinDefault()
 	}
 	for m.rep != nil && !m.failed && m.carryOut(m.rep.Effects()) {
 	}

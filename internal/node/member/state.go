@@ -61,6 +61,11 @@ type State struct {
 	Newer uint64 `json:"newer,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
+	// ApprovalByDefault is set if new nodes need approval while the data is confidential. It
+	// stays unset in a cluster whose data has been confidential since an earlier release, which
+	// admitted every node. It is never cleared, and members learn it from each other's Hello.
+	// It is not in the log, so that members can still go back to the earlier release.
+	ApprovalByDefault bool `json:"approval_by_default,omitempty"`
 }
 
 func (m *Member) load() error {

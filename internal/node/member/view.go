@@ -30,6 +30,8 @@ type View struct {
 	known      runsByID
 	required   cluster.Features // see State.Features
 	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
+
+	approvalByDefault bool // see State
 }
 
 func (v *View) run() wire.Run { return wire.Run{Epoch: v.cfg.Epoch, Boot: v.cfg.Boots[0]} }
@@ -69,7 +71,7 @@ func (m *Member) publish() {
 	}
 	if m.rep != nil {
 		v.Status = m.rep.Status()
-		v.Why, v.Election = slices.Concat(m.whyOtherClusters(), m.rep.Why()), m.rep.Election()
+		v.Why, v.Election = slices.Concat(m.whyOtherClusters(), m.rep.Why(), m.whyApproval(&v.Membership)), m.rep.Election()
 		v.OtherClusters = m.otherClusterAddrs()
 		v.CutOff = m.rep.CutOff()
 		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known
@@ -82,6 +84,7 @@ func (m *Member) publish() {
 	v.Status.Cluster, v.Status.ClusterID, v.Status.Stage = m.cfg.Cluster, m.state.ClusterID, string(v.Stage)
 	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
+	v.approvalByDefault = m.state.ApprovalByDefault
 	v.Status.LogBytes = m.disk.Log.Size()
 	if m.snapshots.taking {
 		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat

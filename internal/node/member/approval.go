@@ -1,0 +1,159 @@
+package member
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// approvals holds what a member reports about nodes that need an operator's approval.
+type approvals struct {
+	waiting []unapproved // oldest first
+	warned  bool         // the warning about open joining was logged
+}
+
+// unapproved is a node that has asked this leader to join, and needs approval.
+type unapproved struct {
+	node  wire.Identity
+	asked uint64 // tick of its last request
+}
+
+const (
+	// maxUnapproved limits the memory and the log lines that unknown nodes can cause.
+	maxUnapproved = 16
+	// unapprovedTimeouts is the number of election timeouts for which a node is reported
+	// after its last request.
+	unapprovedTimeouts = 10
+)
+
+// joinSetting returns the setting "join" of the policy, or "" for the default.
+func (m *Member) joinSetting(all *cluster.Membership) cluster.JoinPolicy {
+	return cmp.Or(all.Policy.Join, m.cfg.Policy.Join)
+}
+
+// confidential calls Config.Confidential, if it is set.
+func (m *Member) confidential() bool { return m.cfg.Confidential != nil && m.cfg.Confidential() }
+
+// mayJoin reports whether the policy admits a node that the leader has reached at its
+// advertised address.
+func (m *Member) mayJoin(all *cluster.Membership, node wire.Identity) bool {
+	switch setting := m.joinSetting(all); {
+	case m.cfg.PeersTrusted, setting == cluster.JoinOpen:
+		return true
+	case setting == "" && !(m.state.ApprovalByDefault && m.confidential()):
+		return true
+	}
+	if id, ok := all.At(node.PeerAddr, 0); ok {
+		// The address is announced, or belongs to a member that has lost its disk.
+		old, isMember := all.Member(id)
+		return !isMember || old.Name == node.Name
+	}
+	// The operator has listed the seeds as members. Some of them join instead of founding,
+	// as after a restore. After a removal, the list may name an address that was given up.
+	return len(all.Removed) == 0 &&
+		slices.ContainsFunc(m.cfg.Seeds, func(seed string) bool { return strings.EqualFold(seed, node.PeerAddr) })
+}
+
+// checkApproval returns nil if this leader may add the node, and otherwise the response
+// for the node.
+func (m *Member) checkApproval(node wire.Identity) *wire.JoinReply {
+	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: m.cfg.Self.NodeID}
+	// A new leader may not have applied the entry that restricted joining.
+	if !m.rep.LeadsUpToDate() {
+		reply.Code, reply.Reason = "no_leader", "the leader has just changed"
+		return reply
+	}
+	all := m.membership()
+	if m.mayJoin(&all, node) {
+		return nil
+	}
+	why := explainUnapproved(&all, node)
+	waiting := slices.DeleteFunc(m.approvals.waiting, m.stoppedAsking)
+	if i := slices.IndexFunc(waiting, func(u unapproved) bool { return u.node.PeerAddr == node.PeerAddr }); i >= 0 {
+		waiting[i] = unapproved{node, m.ticks}
+	} else if len(waiting) < maxUnapproved {
+		waiting = append(waiting, unapproved{node, m.ticks})
+		m.runtime.Emit(event.PeerRefused{Peer: node.NodeID, Addr: node.PeerAddr, Code: why.Code, Reason: why.Text + "; " + why.WayOut})
+	}
+	m.approvals.waiting = waiting
+	reply.Code, reply.Reason = why.Code, why.WayOut
+	return reply
+}
+
+func (m *Member) stoppedAsking(u unapproved) bool {
+	return m.ticks-u.asked > uint64(unapprovedTimeouts*m.cfg.ElectionTicks)
+}
+
+// explainUnapproved returns the reason for which a node is not added.
+func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason {
+	facts := []any{"name", strconv.Quote(node.Name), "addr", diagnose.ShellWord(node.PeerAddr)}
+	id, _ := all.At(node.PeerAddr, 0)
+	if old, ok := all.Member(id); ok {
+		return diagnose.About(node.NodeID, node.PeerAddr, "not_approved:taken", append(facts, "other name", old.Name)...)
+	}
+	return diagnose.About(node.NodeID, node.PeerAddr, "not_approved", facts...)
+}
+
+// whyApproval returns a reason for each node that waits for approval, or the warning that
+// any node may join.
+func (m *Member) whyApproval(all *cluster.Membership) (out []event.Reason) {
+	if m.openSinceUpgrade(all) {
+		return []event.Reason{diagnose.Reason("join_open")}
+	}
+	for _, u := range m.approvals.waiting {
+		if m.rep.LeadsUpToDate() && !m.stoppedAsking(u) && !m.mayJoin(all, u.node) {
+			out = append(out, explainUnapproved(all, u.node))
+		}
+	}
+	return out
+}
+
+// openSinceUpgrade reports whether any node may join only because the data was already
+// confidential under an earlier release. It returns false until this member knows a leader
+// and has applied its log, which may set the policy.
+func (m *Member) openSinceUpgrade(all *cluster.Membership) bool {
+	if m.state.ApprovalByDefault || m.cfg.PeersTrusted || m.joinSetting(all) != "" || !m.confidential() {
+		return false
+	}
+	leader, _ := m.rep.Leader()
+	applied, committed := m.rep.Indexes()
+	return leader != 0 && (m.approvals.warned || applied == committed)
+}
+
+// updateJoinDefault sets State.ApprovalByDefault if the cluster is new, or if its data is
+// not confidential now. Otherwise it warns once that any node may join.
+func (m *Member) updateJoinDefault() {
+	if m.state.ApprovalByDefault || m.cfg.Confidential == nil {
+		return
+	}
+	_, term := m.rep.Leader()
+	switch {
+	case m.state.Founded && term == GenesisTerm, m.rep.LeadsUpToDate() && !m.confidential():
+		m.saveApprovalByDefault()
+	case !m.approvals.warned && m.openSinceUpgrade(&m.view.Membership):
+		m.approvals.warned = true
+		why := diagnose.Reason("join_open")
+		m.runtime.Warn(why.Text, errors.New(why.WayOut))
+	}
+}
+
+// newJoinDefault reports whether the peer has set State.ApprovalByDefault, and this member
+// of the same cluster has not.
+func (v *View) newJoinDefault(peer wire.Hello) bool {
+	return peer.ApprovalByDefault && !v.approvalByDefault && v.InCluster() && peer.ClusterID == v.Status.ClusterID
+}
+
+func (m *Member) saveApprovalByDefault() {
+	next := m.state
+	next.ApprovalByDefault = true
+	if !m.failed && m.save(next) {
+		m.publish()
+	}
+}
