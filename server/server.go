@@ -177,7 +177,8 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log}
 	s.leases = lessor.NewKeeper(lessor.Config{
-		Node: idleWhileMigrating{s.node, store}, Store: store, NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
+		Node: idleWhileMigrating{leaseNode{s.node}, store}, Store: store,
+		NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
 	})
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,

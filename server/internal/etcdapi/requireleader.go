@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -20,25 +21,34 @@ func requiresLeader(ctx context.Context) bool {
 
 func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 
+// knowsLeader is like hasLeader, but is also true for a follower whose disk has stalled.
+// Such a member can still forward lease renewals, for which etcd's client always requires
+// a leader.
+func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
+
 // requireLeaderStream returns an error if the client requires a leader and this member
 // knows none. It also ends the stream when the leader is lost later. A member that was just
 // started first waits for a leader: etcd's client ends a watch on a "no leader" error, and
 // Kubernetes would then list all objects again.
-func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if !requiresLeader(stream.Context()) {
 		return next(srv, stream)
 	}
 	if err := s.waitUntilReady(stream.Context()); err != nil {
 		return err
 	}
-	if !s.hasLeader() {
+	streams, hasLeader := &s.ledStreams, s.hasLeader
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		streams, hasLeader = &s.ledRenewals, s.knowsLeader
+	}
+	if !hasLeader() {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	l := &ledStream{ServerStream: stream}
 	l.ctx, l.cancel = context.WithCancelCause(stream.Context())
 	defer l.cancel(nil)
-	s.ledStreams.add(l, s)
-	defer s.ledStreams.remove(l)
+	streams.add(l, s.cfg.ElectionTimeout, hasLeader)
+	defer streams.remove(l)
 	err := next(srv, l)
 	if cause := context.Cause(l.ctx); err != nil && errors.Is(cause, rpctypes.ErrGRPCNoLeader) {
 		return cause
@@ -68,7 +78,7 @@ type ledStream struct {
 
 func (l *ledStream) Context() context.Context { return l.ctx }
 
-// ledStreams is the set of open ledStreams. While it is not empty, one goroutine
+// ledStreams is a set of open ledStreams. While it is not empty, one goroutine
 // checks whether there is a leader.
 type ledStreams struct {
 	mu   sync.Mutex
@@ -76,12 +86,12 @@ type ledStreams struct {
 	stop chan struct{} // closed when the last stream has ended
 }
 
-func (ls *ledStreams) add(l *ledStream, s *Server) {
+func (ls *ledStreams) add(l *ledStream, electionTimeout time.Duration, hasLeader func() bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if len(ls.open) == 0 {
 		ls.open, ls.stop = map[*ledStream]struct{}{}, make(chan struct{})
-		go s.checkLeader(ls.stop)
+		go ls.checkLeader(ls.stop, electionTimeout, hasLeader)
 	}
 	ls.open[l] = struct{}{}
 }
@@ -107,8 +117,8 @@ func (ls *ledStreams) end(cause error) {
 const maxLeaderless = 3
 
 // checkLeader cancels all streams when there has been no leader for too long.
-func (s *Server) checkLeader(stop <-chan struct{}) {
-	tick := time.NewTicker(s.cfg.ElectionTimeout)
+func (ls *ledStreams) checkLeader(stop <-chan struct{}, electionTimeout time.Duration, hasLeader func() bool) {
+	tick := time.NewTicker(electionTimeout)
 	defer tick.Stop()
 	for leaderless := 0; ; {
 		select {
@@ -116,11 +126,11 @@ func (s *Server) checkLeader(stop <-chan struct{}) {
 		case <-stop:
 			return
 		}
-		if leaderless++; s.hasLeader() {
+		if leaderless++; hasLeader() {
 			leaderless = 0
 		}
 		if leaderless >= maxLeaderless {
-			s.ledStreams.end(rpctypes.ErrGRPCNoLeader)
+			ls.end(rpctypes.ErrGRPCNoLeader)
 		}
 	}
 }

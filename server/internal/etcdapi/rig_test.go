@@ -97,6 +97,9 @@ func (n *fakeNode) Status() *cluster.Status {
 	n.statusMu.Lock()
 	defer n.statusMu.Unlock()
 	st := n.status
+	if n.lost.Load() {
+		st.Leader = 0
+	}
 	return &st
 }
 

@@ -127,6 +127,7 @@ type Server struct {
 	authEnabled  chan struct{} // closed by EnableAuth
 	passwords    *passwordLimit
 	ledStreams   ledStreams
+	ledRenewals  ledStreams                    // the keep-alive streams; see knowsLeader
 	lastEvents   atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	snapshots       chan struct{} // has one element for each snapshot that is being sent
