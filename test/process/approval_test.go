@@ -1,0 +1,127 @@
+package process
+
+import (
+	"context"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// enableRoot enables authentication with the user root, whose password is root.
+func enableRoot(t *testing.T, m *member) {
+	t.Helper()
+	c := dial(t, m)
+	ask(t, "add root", func(ctx context.Context) (any, error) { return c.UserAdd(ctx, "root", "root") })
+	ask(t, "grant root", func(ctx context.Context) (any, error) { return c.UserGrantRole(ctx, "root", "root") })
+	ask(t, "enable", func(ctx context.Context) (any, error) { return c.AuthEnable(ctx) })
+}
+
+// commandAsRoot repeats a command on m as root until it succeeds.
+func commandAsRoot(t *testing.T, m *member, command string) {
+	t.Helper()
+	eventually(t, command, func() bool {
+		out, code := muster(t, append(strings.Fields(command), "--endpoint", m.client, "--user", "root:root")...)
+		t.Log(out)
+		return code == 0
+	})
+}
+
+// startJoining starts a node that asks seed to join.
+func startJoining(t *testing.T, name string, seed *member) *member {
+	t.Helper()
+	m := newMember(t, name, "--join-only", "--seeds", seed.peer)
+	m.start()
+	return m
+}
+
+// awaitAdvice waits until the reasons of each member contain text.
+func awaitAdvice(t *testing.T, text string, ms ...*member) {
+	t.Helper()
+	for _, m := range ms {
+		eventually(t, m.name+" says "+text, func() bool { return strings.Contains(m.why(), text) })
+	}
+}
+
+// With authentication enabled, a node joins only with root's approval, or in place of a
+// member that has lost its disk.
+func TestJoinNeedsApproval(t *testing.T) {
+	t.Parallel()
+	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
+	n1.start()
+	ready(t, n1)
+	enableRoot(t, n1)
+
+	n2 := startJoining(t, "n2", n1)
+	awaitAdvice(t, "`muster approve "+n2.peer+"`", n1, n2)
+	if out, code := muster(t, "approve", n2.peer, "--endpoint", n1.client); code == 0 {
+		t.Fatalf("approved without a user: %s", out)
+	}
+	commandAsRoot(t, n1, "approve "+n2.peer)
+	commandAsRoot(t, n1, "approve "+n2.peer)
+	ready(t, n1, n2)
+
+	wipeAndStart := func(name string) {
+		n2.Kill()
+		if err := os.RemoveAll(n2.dir); err != nil {
+			t.Fatal(err)
+		}
+		n2.name = name
+		n2.start()
+	}
+	wipeAndStart("other")
+	awaitAdvice(t, "to replace n2, start the node with that name", n1, n2)
+	wipeAndStart("n2")
+	ready(t, n1, n2)
+
+	n3 := startJoining(t, "n3", n2)
+	awaitAdvice(t, "not_approved", n3)
+	root := dialAs(t, "root", n1)
+	ask(t, "member add", func(ctx context.Context) (any, error) { return root.MemberAdd(ctx, []string{"http://" + n3.peer}) })
+	ready(t, n1, n3)
+
+	n4 := startJoining(t, "n4", n1)
+	awaitAdvice(t, "not_approved", n4)
+	commandAsRoot(t, n1, "policy set join=open")
+	ready(t, n1, n4)
+}
+
+// A cluster that had authentication before its upgrade admits nodes as before, and warns.
+// The policy setting that ends this is a required feature, so no release can then open a
+// member's directory or join.
+func TestUpgradeKeepsJoiningOpen(t *testing.T) {
+	t.Parallel()
+	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
+	n1.binary = testproc.LastRelease.Muster(t)
+	n1.start()
+	ready(t, n1)
+	enableRoot(t, n1)
+	n1.Kill()
+	n1.binary = testproc.Muster(t)
+	n1.start()
+	n2 := startJoining(t, "n2", n1)
+	ready(t, n1, n2)
+	awaitAdvice(t, "`muster policy set join=approved`", n1, n2)
+	eventually(t, "n1 logs the warning", func() bool { return strings.Contains(n1.Output(), "join=approved") })
+
+	commandAsRoot(t, n1, "policy set join=approved")
+	n2.Kill()
+	eventually(t, "the warning ends", func() bool { return !strings.Contains(n1.why(), "join_open") })
+	awaitAdvice(t, "not_approved", startJoining(t, "n3", n1))
+
+	for i, release := range testproc.Releases {
+		n2.binary = release.Muster(t)
+		n2.start()
+		if code := n2.exit(); code == 0 || strings.Count(n2.Output(), "written by a newer muster") <= i {
+			t.Fatalf("%s: exit code %d", release, code)
+		}
+		old := newMember(t, "old", "--join-only", "--seeds", n1.peer)
+		old.binary = n2.binary
+		old.start()
+		awaitAdvice(t, "requires the feature", old)
+	}
+	n2.binary = testproc.Muster(t)
+	n2.start()
+	ready(t, n1, n2)
+}

@@ -1,0 +1,87 @@
+package scenario_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/mustertest"
+)
+
+// A node without approval stays out through restarts, lost disks and changes of the leader,
+// also if it has a member's name. Members that lose their disks still rejoin.
+func TestUnapprovedNodesStayOut(t *testing.T) {
+	for seed := range uint64(3) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				ctx, random := t.Context(), rand.New(rand.NewPCG(seed, 0))
+				c := startCluster(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
+					cfg.Confidential = func() bool { return true }
+					if name == "x2" {
+						cfg.Name = "n2"
+					}
+				}})
+				members := c.Founders()
+				c.Start("x1", "x2")
+				for range 6 {
+					switch name := members[random.IntN(3)]; random.IntN(3) {
+					case 0:
+						c.Restart(members...)
+					case 1:
+						c.Wipe(name)
+						c.Start(name)
+					case 2:
+						c.Crash(name)
+						time.Sleep(40 * time.Second) // longer than dead-after
+						c.Start(name)
+					}
+					c.Ready(ctx, members...)
+					c.Until(ctx, "there are three members", func() bool { return len(c.Leader(ctx).Status().Members) == 3 })
+					c.Until(ctx, "the leader reports x1", func() bool { return why(c.Leader(ctx), "not_approved", "x1") })
+					for _, name := range []string{"x1", "x2"} {
+						if c.Member(name).Status().Stage == "member" {
+							t.Fatalf("%s has joined", name)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+// A join token replaces the approval.
+func TestTokenNeedsNoApproval(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) {
+			cfg.Confidential, cfg.JoinToken = func() bool { return true }, "the token of this cluster"
+		}})
+		c.Join(t.Context(), "n4")
+	})
+}
+
+// If the data becomes confidential after an upgrade, every leader requires approval, even
+// a member that was down until then.
+func TestApprovalAfterUpgrade(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, upgraded := t.Context(), false
+		var confidential atomic.Bool
+		c := startCluster(t, mustertest.Options{Config: func(_ string, cfg *muster.Config) {
+			if upgraded {
+				cfg.Confidential = confidential.Load
+			}
+		}})
+		c.Crash()
+		upgraded = true
+		c.Start("n1", "n2")
+		c.Ready(ctx)
+		propose(t, c.Leader(ctx), "x")
+		confidential.Store(true)
+		n3 := c.Join(ctx, "n3")
+		c.Until(ctx, "n3 leads", func() bool { return n3.Transfer(within(t, time.Minute), id(n3)) == nil })
+		c.Start("n4")
+		c.Until(ctx, "n3 refuses n4", func() bool { return why(n3, "not_approved", "n4") })
+	})
+}
