@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/timeline"
@@ -49,7 +50,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if cfg.Network, err = cfg.PeerTLS.secure(cfg.Network); err != nil {
 		return nil, err
 	}
-	s := &starting{cfg: cfg, machine: machine, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
+	s := &starting{cfg: cfg, machine: machine, fs: fsys.FromContext(ctx), room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
 	slow := time.AfterFunc(slowStart, func() {
 		cfg.Logger.Warn(fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart), "data_dir", cfg.DataDir)
 	})
@@ -69,6 +70,7 @@ const slowStart = 10 * time.Second
 type starting struct {
 	cfg     Config
 	machine statemachine.Machine
+	fs      fsys.FS
 	room    *diskio.Room
 	closers []io.Closer // in the order in which they were opened
 
@@ -84,7 +86,7 @@ func (s *starting) undo() {
 
 func (s *starting) start() (*Node, error) {
 	cfg := s.cfg
-	dir, err := datadir.Open(cfg.DataDir, datadir.Options{Name: cfg.Name, Room: s.room})
+	dir, err := datadir.Open(cfg.DataDir, datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room})
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,13 @@ import (
 // WhyAlarms returns a reason for each alarm: what the alarm prevents, and how to
 // clear it.
 func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
+	voters := 0
+	for _, m := range st.Members {
+		if m.Role == cluster.Voter {
+			voters++
+		}
+	}
+	corrupt := slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() == pb.AlarmType_CORRUPT })
 	var out []event.Reason
 	for _, a := range alarms {
 		id := cluster.NodeID(a.GetMemberID())
@@ -24,18 +31,28 @@ func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 		if known {
 			who = m.Name
 		}
-		key := "alarm_unknown"
+		var key string
 		switch {
+		case a.GetAlarm() == pb.AlarmType_NOSPACE && corrupt:
+			key = "alarm_nospace:corrupt"
 		case a.GetAlarm() == pb.AlarmType_NOSPACE:
 			key = "alarm_nospace"
-		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == etcdsnap.MigrationAlarm:
+		case a.GetAlarm() != pb.AlarmType_CORRUPT:
+			key = "alarm_unknown"
+		case id == etcdsnap.MigrationAlarm:
 			key = "migrated_away"
-		case a.GetAlarm() == pb.AlarmType_CORRUPT && id == 0:
+		case id == 0:
 			key = "alarm_corrupt:unknown"
-		case a.GetAlarm() == pb.AlarmType_CORRUPT:
+		case !known:
+			key = "alarm_corrupt:gone"
+		case m.Role == cluster.Voter && voters == 1: // wiping it could destroy the last copy
+			key = "alarm_corrupt:last"
+		case m.Role == cluster.Voter && voters == 2: // wiping it would cost the quorum for good
+			key = "alarm_corrupt:needed"
+		default:
 			key = "alarm_corrupt"
 		}
-		r := diagnose.Reason(key, "member", who, "alarm", a.GetAlarm())
+		r := diagnose.Reason(key, "member", who, "ID", m.ID, "alarm", a.GetAlarm(), "cluster name", st.Cluster)
 		if known {
 			r.Peer, r.Addr = m.ID, m.PeerAddr
 		}

@@ -3,12 +3,14 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/statemachine"
@@ -25,11 +27,15 @@ type instrumentedNode struct {
 // Why returns what the node is waiting for, plus a reason for each raised alarm and for
 // an unfinished migration.
 func (n instrumentedNode) Why() []event.Reason {
-	out := n.member.Why()
+	var stored []event.Reason
 	if alarms := n.store.Alarms(); len(alarms) > 0 {
-		out = append(out[:len(out):len(out)], WhyAlarms(n.Status(), alarms)...)
+		stored = WhyAlarms(n.Status(), alarms)
 	}
-	return append(out[:len(out):len(out)], whyMigration(n.store.Migration())...)
+	stored = append(stored, whyMigration(n.store.Migration())...)
+	if n.Glance().Leader == 0 {
+		diagnose.AfterElection(stored)
+	}
+	return slices.Concat(n.member.Why(), stored)
 }
 
 // Propose passes the command to the node, and counts failed proposals in the metrics.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // ClusterStatus is the response to GET /v1/status?cluster=1, which `muster status`
@@ -137,6 +138,7 @@ func Explain(ctx context.Context, n Explains, all bool) WhyAnswer {
 		return out
 	}
 	survey := n.Survey(ctx)
+	diagnose.Reconcile(st, out.Reasons, &survey)
 	out.Survey = &survey
 	if leader, ok := st.Member(st.Leader); ok && !leads(st) {
 		out.Leader = leader.Name

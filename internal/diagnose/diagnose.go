@@ -37,7 +37,8 @@ func Reason(key string, facts ...any) event.Reason {
 	if !ok {
 		r = rows[code]
 	}
-	return event.Reason{Code: code, Text: fill(r.text, facts), WayOut: fill(cmp.Or(r.wayOut, rows[code].wayOut), facts)}
+	text, wayOut := cmp.Or(r.text, rows[code].text), cmp.Or(r.wayOut, rows[code].wayOut)
+	return event.Reason{Code: code, Text: fill(text, facts), WayOut: fill(wayOut, facts)}
 }
 
 // About fills in a message template like [Reason], and adds the ID and address of the node
@@ -58,7 +59,7 @@ func Refused(id cluster.NodeID, key string, facts ...any) *event.Reason {
 // Fix returns the name of the phrase that tells an operator how to fix a refused
 // connection. The phrase may contain the placeholder {name}, for the refused member's name.
 func Fix(code wire.RefusalCode) Part {
-	if fix := Part("fix:" + code); parts[fix] != "" {
+	if fix := Part("fix:" + code); adviceParts[fix] != "" {
 		return fix
 	}
 	return "fix"
@@ -71,18 +72,24 @@ func WayOut(code wire.RefusalCode, name string) string {
 }
 
 // fill replaces each {name} placeholder in text with its value. The second argument holds
-// alternating names and values.
+// alternating names and values. A value in a command, between backquotes, is quoted for the
+// shell if necessary.
 func fill(text string, facts []any) string {
 	before, rest, found := strings.Cut(text, "{")
 	if !found {
 		return text
 	}
 	var b strings.Builder
+	backquotes := 0
 	for ; found; before, rest, found = strings.Cut(rest, "{") {
 		b.WriteString(before)
 		var name string
 		name, rest, _ = strings.Cut(rest, "}")
-		b.WriteString(value(name, facts))
+		v := value(name, facts)
+		if backquotes += strings.Count(before, "`"); backquotes%2 == 1 {
+			v = ShellWord(v)
+		}
+		b.WriteString(v)
 	}
 	b.WriteString(before)
 	return b.String()
@@ -101,7 +108,7 @@ func value(name string, facts []any) string {
 		case string:
 			return v
 		case Part:
-			return fill(parts[v], facts)
+			return fill(cmp.Or(parts[v], adviceParts[v]), facts)
 		case time.Duration:
 			return event.Span(v.Milliseconds())
 		case []string:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // stuckElection is the time without a leader after which an election counts as stuck, in
@@ -23,7 +24,10 @@ func whyNoLeader(s *State) []event.Reason {
 	}
 	voters, up, refused, missing := countVoters(s)
 	need, e, key := voters/2+1, s.Reach.Election, "no_leader"
+	lost := lostVoters(s)
 	switch {
+	case up < need && voters-len(lost) < need:
+		key = "no_quorum_reachable:lost"
 	case up < need && refused == len(missing):
 		key = "no_quorum_reachable:refused"
 	case up < need:
@@ -32,7 +36,7 @@ func whyNoLeader(s *State) []event.Reason {
 		key = "no_leader:stuck"
 	}
 	r := Reason(key, "leaderless", millis(e.Leaderless), "term", e.Term, "reached", up, "voters", voters, "quorum", need,
-		"missing", strings.Join(missing, ", "), "more", need-up)
+		"missing", strings.Join(missing, ", "), "more", need-up, "lost", lost, "cluster name", s.Status.Cluster)
 	r.Text += votesText(e, self.ID, s.name)
 	if up < need {
 		return []event.Reason{r}
@@ -64,6 +68,34 @@ func countVoters(s *State) (voters, up, refused int, missing []string) {
 		missing = append(missing, fmt.Sprintf("%s at %s (for %s: %s)", m.Name, m.PeerAddr, event.Span(l.For), why))
 	}
 	return voters, up, refused, missing
+}
+
+// lostVoters returns the names of the voters that seem to have lost their data: a new node
+// has taken the voter's name or address, or the voter runs on an old copy of its disk.
+func lostVoters(s *State) (names []string) {
+	for _, m := range s.MembersByName() {
+		if l, _ := s.Reach.Link(m.ID); m.Role != cluster.Voter || m.ID == s.Status.Self.ID || l.Connected {
+			continue
+		}
+		replaced := slices.ContainsFunc(s.Membership.Members, func(o cluster.Member) bool { return o.Replaces == m.ID })
+		if replaced || slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == m.ID && lostData(s, p) }) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// lostData reports whether the node at p's address lacks the data of p.
+func lostData(s *State, p Peer) bool {
+	switch {
+	case p.Refusal == nil:
+		return false
+	case p.Refusal.Code == wire.RefusedNotMe:
+		// If another voter responds there, the members may only have exchanged addresses.
+		there, _ := s.Membership.Member(p.Refusal.From.NodeID)
+		return there.Role != cluster.Voter
+	}
+	return p.OwnRefusal && p.Refusal.Code == wire.RefusedRolledBack
 }
 
 // votesText returns the known votes as the end of a sentence, or "" if there are none.

@@ -74,6 +74,8 @@ func linkProblem(s *State, p Peer) string {
 		return "peer_rolled_back"
 	case p.Refusal.Code == wire.RefusedNotMe && slices.ContainsFunc(s.Membership.Members, replaced):
 		return "" // the member came back with a new disk, and the leader explains that
+	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0:
+		return "other_node_there:no_leader"
 	case p.Refusal.Code == wire.RefusedNotMe:
 		return "other_node_there"
 	case p.Refusal.Code.Temporary() && p.For < reportDelay:

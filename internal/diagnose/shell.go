@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9_.:/-]+$`)
+var plainWord = regexp.MustCompile(`^[A-Za-z0-9_.,:/-]+$`)
 
 // ShellWord quotes s if necessary, so that it stays one argument in a command that an
 // operator copies into a shell.

@@ -49,7 +49,11 @@ func Why(s *State) []event.Reason {
 	if s.Status.Leader == 0 {
 		noLeader, sources = whyNoLeader(s), whySources(s)
 	}
-	return slices.Concat(whyStalled(s), noLeader, whyTransfers(s), whyDisk(s), s.Core, sources, whyPeers(s), whyRefused(s), whyClocks(s))
+	out := slices.Concat(whyStalled(s), noLeader, whyTransfers(s), whyDisk(s), s.Core, sources, whyPeers(s), whyRefused(s), whyClocks(s))
+	running := map[cluster.NodeID]bool{}
+	addRunning(running, &s.Reach)
+	adviseRepair(&s.Status, s.Status.Self.Name, out, running)
+	return out
 }
 
 // whySources returns a reason for each discovery provider that fails or has found no other node.

@@ -64,10 +64,14 @@ type pair struct {
 }
 
 // whyLinks returns the reasons for connections between members that don't work. A member that
-// has sent no report and can't be reached gets one reason for all its connections.
+// is not known to run gets one reason for all its connections.
 func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 	var pairs []pair
-	bad := map[cluster.NodeID]int{} // number of broken connections of each member without a report
+	bad := map[cluster.NodeID]int{} // number of broken connections of each member that may be down
+	running := map[cluster.NodeID]bool{}
+	for _, report := range seen {
+		addRunning(running, report)
+	}
 	ms := s.MembersByName()
 	for i, a := range ms {
 		for _, b := range ms[i+1:] {
@@ -77,7 +81,7 @@ func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 			}
 			pairs = append(pairs, p)
 			for _, id := range []cluster.NodeID{a.ID, b.ID} {
-				if seen[id] == nil && !p.oneWay() {
+				if !running[id] && !p.oneWay() {
 					bad[id]++
 				}
 			}
@@ -98,7 +102,7 @@ func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 				reported[gone.ID] = true
 				out = append(out, whyUnreachable(gone, pairs))
 			}
-		case seen[p.a.ID] != nil && seen[p.b.ID] != nil:
+		case running[p.a.ID] && running[p.b.ID]:
 			out = append(out, whyBetween("link_down", p.a, p.b, min(p.toB.millis, p.toA.millis), cmp.Or(p.toB.err, p.toA.err)))
 		}
 	}

@@ -1,7 +1,8 @@
 package diagnose
 
 // row is the template of one message that `muster why` prints. Names in braces are
-// placeholders, which [Reason] fills in.
+// placeholders, which [Reason] fills in. An empty text or way out is taken from the row whose
+// key is the plain code.
 type row struct {
 	key    string // the code; a colon and a word are added if a code has several rows
 	text   string
@@ -9,16 +10,27 @@ type row struct {
 }
 
 const (
-	transferSlow  = "wait for the transfer; if it is too slow, check the network and the disks of both members"
-	askThatNode   = "wait; if it takes long, run `muster why` on {name}"
-	sameExpect    = "start all founders with the same --expect, or all without it and with the same seeds"
-	startAsNew    = "start it with an empty data directory, so that it joins as a new node, and remove the old one from the cluster"
-	startPinned   = "start a member of that cluster that still has its data; "
-	goneForGood   = "if it is gone for good, run `muster remove {name}`; if that is refused, add a member first"
-	oldGeneration = "the cluster was re-formed without the writes that are only in this directory: keep it if they may be worth something, and start the node with an empty one to join as a new member"
-	checkDisk     = "look for disk errors in the system's log, and check the storage of the data directory; acknowledged writes are kept"
-	stopped       = "this node has stopped: {error}"
-	noTLS         = "no connection with {node}: {cause}"
+	transferSlow = "wait for the transfer; if it is too slow, check the network and the disks of both members"
+	askThatNode  = "wait; if it takes long, run `muster why` on {name}"
+	sameExpect   = "start all founders with the same --expect, or all without it and with the same seeds"
+	startPinned  = "start a member of that cluster that still has its data; "
+	goneForGood  = "if it is gone for good, run `muster remove {name}`; if that is refused, add a member first"
+	checkDisk    = "look for disk errors in the system's log, and check the storage of the data directory; acknowledged writes are kept"
+	stopped      = "this node has stopped: {error}"
+	noTLS        = "no connection with {node}: {cause}"
+)
+
+// Advice that gives up data.
+const (
+	// Without --join-only, a node with an empty directory may found a second cluster.
+	emptyAndJoin  = "an empty data directory and --join-only"
+	startAsNew    = "start this node with " + emptyAndJoin + ", under the same name: it takes the place of the old member"
+	oldGeneration = "the cluster was re-formed without the writes that only {name} has: keep its directory if you may need " +
+		"them, and start {name} with " + emptyAndJoin
+	forceNew = "run `muster recover force-new --data-dir DIR --cluster {cluster name}` on it, start it, and start each " +
+		"of the others with " + emptyAndJoin
+	reform = "stop all nodes, find the survivor with the most data with `muster recover inspect --data-dir DIR`, " +
+		forceNew + "; writes that the survivor lacks are lost"
 )
 
 // table holds the templates of all `muster why` messages, grouped by the sections of

@@ -8,7 +8,10 @@ var connectionRows = []row{
 	{"removed_knocks", "this node refuses {node}: {cause} ({tries:attempt}, the last one {time} ago)", "{fix the cause}"},
 	{"peer_rolled_back", "{node} is not trusted: {cause}", "{fix the cause}"},
 	{"other_node_there", "another node than {name} ({ID}) responds at its address {addr}: {name} has lost its disk, or another node has taken over its address",
-		"if the data of {name} is gone, run `muster remove {ID}`; if that is refused, add a member first. Otherwise start {name} again with its data directory"},
+		"start {name} again with its data directory. If its data is gone, a new node with the same name takes " +
+			"its place; or add another member, and then run `muster remove {ID}`"},
+	{"other_node_there:no_leader", "",
+		"start {name} again with its data directory; if its data is gone, follow the advice for the missing leader"},
 	{"tls_certificate_expired", noTLS,
 		"renew the certificate; the new file is read at the next attempt, and nothing needs to be restarted"},
 	{"tls_not_yet_valid", noTLS,

@@ -4,7 +4,7 @@ package diagnose
 var diskRows = []row{
 	{"snapshot_sending", "this node is sending {name} the snapshot at index {index}: {progress}", transferSlow},
 	{"snapshot_sending:limited", "this node is sending {name} the snapshot at index {index}: {progress}",
-		"wait; to make it faster, restart this node with a higher --snapshot-send-rate"},
+		"wait; to make it faster, restart the voters one at a time with a higher --snapshot-send-rate"},
 	{"snapshot_receiving", "this node is receiving the snapshot at index {index} from {name}: {progress}", transferSlow},
 	{"snapshot_not_sent", "the snapshot at index {index} did not reach {name}, {time} ago: {error}",
 		"fix the cause; the snapshot is sent again by itself, and `muster why` at {name} shows the error there"},
@@ -19,9 +19,11 @@ var diskRows = []row{
 	{"apply_stalled", "the state machine of this node has been stalled for {time}: it has not finished a batch of commands",
 		checkDisk},
 	{"disk_low", "{free} of {total} are free on the disk of {directory}; when it is full, this node takes no more writes",
-		"free some space there, or stop this node and move its data directory to a larger disk"},
+		"free some space there, outside the data directory; or stop this node and move its data directory to a " +
+			"larger disk"},
 	{"disk_full", "the disk of this node's data directory is full, and it takes no writes: {error}",
-		"free some space there, or raise the quota; the node then continues by itself"},
+		"free some space there, outside the data directory, or raise the file system's quota; the node then " +
+			"continues by itself"},
 	{"disk_full:snapshot", "a snapshot from {name} could not be received, {time} ago: {error}",
 		"free some space on the disk of the data directory; the snapshot is sent again by itself"},
 }

@@ -3,19 +3,29 @@ package diagnose
 // networkRows holds the reasons about elections and the network between members.
 var networkRows = []row{
 	{"no_quorum_reachable", "no leader for {leaderless} (term {term}): {reached} of {voters:voter} can be reached, and {quorum} are needed; missing: {missing}",
-		"start {more} of the missing members again with their data directories, or repair the network to them; if they run at new addresses, restart this node with those in --seeds"},
+		"start {more} of the missing members again with their data directories, or repair the network to them; " +
+			"if they run at new addresses, restart this node with those in --seeds. Only if so many voters are lost " +
+			"for good that fewer than {quorum} are left: " + reform},
+	{"no_quorum_reachable:lost", "",
+		"the data directories of {lost} seem to be lost. If they still exist, start the members with them. " +
+			"Otherwise the cluster can't get a quorum again, and must be re-formed: " + reform},
+	{"no_quorum_reachable:network", "",
+		"enough voters are running: repair the network between them and {member}"},
 	{"no_quorum_reachable:refused", "no leader for {leaderless} (term {term}): {reached} of {voters:voter} can be reached, and {quorum} are needed; missing: {missing}",
 		"the missing members run, but connections with them are refused: fix the causes that are listed below"},
 	{"no_leader", "no leader for {leaderless} (term {term}): an election is in progress; {reached} of {voters:voter} can be reached, and {quorum} are needed",
 		"wait a few election timeouts, then run `muster why` again"},
 	{"no_leader:stuck", "no leader for {leaderless} (term {term}): elections fail, although {reached} of {voters:voter} can be reached, and {quorum} are needed",
-		"start the voters that are down, and repair connections that work in one direction only: the other voters' reasons show them"},
+		"repair the connections and disks that the other reasons name, and start any voters that are down"},
 	{"no_leader:membership", "only a leader changes the membership", "wait until a leader is elected"},
 	{"leader_not_heard", "{leader} leads in term {term}, but {name} has not heard from it for {time}",
 		"repair the network from {leader} to {name}"},
 	{"vote_split", "the votes of term {term} are split: {counts}; {quorum} are needed",
 		"wait: the candidates try again after random times; if it happens often, raise --election-timeout"},
-	{"peer_unreachable", "{node} can't be reached for {time}: {error}", "start it, or repair the network to it; " + goneForGood},
+	{"peer_unreachable", "{node} can't be reached for {time}: {error}",
+		"start it if it is down; otherwise repair the network to it"},
+	{"peer_unreachable:runs", "",
+		"{name} is running: repair the network between {member} and {name}"},
 	{"peer_unreachable:all", "{node} can't be reached by {others} for {time}: {error}", ""},
 	{"peer_joining", "{node} runs, but has not heard yet that it was added to the cluster",
 		"wait: it learns that when it asks to join again; if that takes long, run `muster why` at {name}"},

@@ -31,6 +31,9 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 	if v.InOtherCluster(peer, r) {
 		n.call(func() { n.m.OtherClusterSeen(peer.Self, peer.ClusterID) })
 	}
+	if r == nil {
+		n.live.refusals.accepted(peer.Self.PeerAddr)
+	}
 	if r != nil && r.Code != wire.RefusedSelf && !r.Code.Temporary() {
 		n.peerRefused(peer.Self.NodeID, peer.Self.Name, peer.Self.PeerAddr, r, false)
 	}

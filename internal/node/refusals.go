@@ -30,6 +30,7 @@ type refused struct {
 	reason  string
 	last    time.Time // last attempt
 	attempt int       // number of attempts with this reason
+	solved  bool      // a node with this address was accepted after the last attempt
 }
 
 const (
@@ -57,7 +58,7 @@ func (r *refusals) put(k refusalKey, name string, x *wire.Refusal, now time.Time
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if old, ok := r.last[k]; ok && old.code == x.Code && old.reason == x.Reason {
-		old.last, old.attempt = now, old.attempt+1
+		old.last, old.attempt, old.solved = now, old.attempt+1, false
 		r.last[k] = old
 		return false
 	}
@@ -68,12 +69,25 @@ func (r *refusals) put(k refusalKey, name string, x *wire.Refusal, now time.Time
 	return true
 }
 
+// accepted records that this node has accepted the node that advertises addr, so that earlier
+// refusals are no longer reported. They are kept, so that a repeated one is not logged again.
+func (r *refusals) accepted(addr string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for k, x := range r.last {
+		if k.addr == addr {
+			x.solved = true
+			r.last[k] = x
+		}
+	}
+}
+
 // own returns the recent refusals by this node, sorted by address.
 func (r *refusals) own(now time.Time) (out []diagnose.Refusal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for k, x := range r.last {
-		if !k.byPeer && x.recent(now) {
+		if !k.byPeer && !x.solved && x.recent(now) {
 			out = append(out, diagnose.Refusal{ID: k.id, Name: x.name, Addr: k.addr, Code: x.code, Cause: x.reason, Attempts: x.attempt, Age: now.Sub(x.last)})
 		}
 	}

@@ -134,11 +134,13 @@ func (f *Formation) explainFounders(x problem) event.Reason {
 // cluster is unavailable.
 func (f *Formation) explainCoFounder(x problem) event.Reason {
 	key := x.code
-	if x.peer != nil && f.problemWith(x.peer) != whyUnreachable {
+	if f.isLive(x.missing) || x.peer != nil && x.peer.refusal != nil {
 		key += ":changed"
 	}
 	missing := fmt.Sprintf("%s (incarnation %s) at %s", x.missing.Name, x.missing.Incarnation, x.missing.PeerAddr)
-	r := f.reason(key, nil, f.abandonFacts([]string{x.missing.Name}, "co-founders", f.coFounders(), "missing", missing)...)
+	// Abandon refuses unless all founders that don't respond are named.
+	gone := sortedSet(nodeNames(slices.DeleteFunc(f.affectedFounders(), f.isLive)))
+	r := f.reason(key, nil, f.abandonFacts(gone, "co-founders", f.coFounders(), "missing", missing)...)
 	r.Peer, r.Addr = x.missing.NodeID, x.missing.PeerAddr
 	return r
 }
@@ -156,6 +158,8 @@ func (f *Formation) explainJoining() event.Reason {
 		key, cause = whyRateLimited, j.Reason
 	case j.Code == "not_approved":
 		key, cause = "not_approved:self", j.Reason
+	case j.Code == "no_leader":
+		key, cause = key+":no_leader", j.Reason
 	case j.Code == "unreachable":
 		key, cause = key+":unreachable", j.Reason
 	default:

@@ -93,7 +93,7 @@ func (m *Member) stoppedAsking(u unapproved) bool {
 
 // explainUnapproved returns the reason for which a node is not added.
 func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason {
-	facts := []any{"name", strconv.Quote(node.Name), "addr", diagnose.ShellWord(node.PeerAddr)}
+	facts := []any{"name", strconv.Quote(node.Name), "addr", node.PeerAddr}
 	id, _ := all.At(node.PeerAddr, 0)
 	if old, ok := all.Member(id); ok {
 		return diagnose.About(node.NodeID, node.PeerAddr, "not_approved:taken", append(facts, "other name", old.Name)...)
