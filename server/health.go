@@ -115,7 +115,8 @@ func (s *Server) checkRead(ctx context.Context, serializable bool) error {
 			return fmt.Errorf("READ INDEX ERROR:%w", err)
 		}
 	}
-	_, err := s.store.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1, KeysOnly: true, Serializable: true})
+	// A range would cost as much as it has keys, even with a limit, because the response counts them.
+	_, err := s.store.Range(ctx, &pb.RangeRequest{Key: []byte{0}, KeysOnly: true, Serializable: true})
 	if err != nil {
 		return fmt.Errorf("RANGE ERROR:%s", status.Convert(err).Message())
 	}
