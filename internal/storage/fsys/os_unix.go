@@ -36,8 +36,13 @@ func (osFS) Usage(name string) (Usage, error) {
 		if err != nil {
 			return Usage{}, &os.PathError{Op: "statfs", Path: name, Err: err}
 		}
-		block := uint64(s.Bsize)
-		//nolint:unconvert // Bavail is signed on some systems
-		return Usage{Free: uint64(s.Bavail) * block, Total: uint64(s.Blocks) * block}, nil
+		return usageOf(&s), nil
 	}
+}
+
+func usageOf(s *unix.Statfs_t) Usage {
+	// On FreeBSD, Bavail is negative while root uses the reserved blocks.
+	free := uint64(max(int64(s.Bavail), 0))
+	//nolint:unconvert // Blocks is signed on some systems
+	return Usage{Free: free * blockSize(s), Total: uint64(s.Blocks) * blockSize(s)}
 }

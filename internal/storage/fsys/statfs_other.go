@@ -1,0 +1,8 @@
+//go:build unix && !linux
+
+package fsys
+
+import "golang.org/x/sys/unix"
+
+// blockSize returns the unit of the block counts in s.
+func blockSize(s *unix.Statfs_t) uint64 { return uint64(s.Bsize) }
