@@ -28,7 +28,7 @@ func cgroupLimit(root fs.FS) (lowest Limit) {
 		controllers, group, _ := strings.Cut(rest, ":")
 		mount, files := "sys/fs/cgroup", []string{"memory.max", "memory.high"}
 		if slices.Contains(strings.Split(controllers, ","), "memory") { // version 1
-			mount, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes"}
+			mount, files = "sys/fs/cgroup/memory", []string{"memory.limit_in_bytes", "memory.stat"}
 		} else if controllers != "" {
 			continue
 		}
@@ -43,9 +43,16 @@ func cgroupLimit(root fs.FS) (lowest Limit) {
 	return lowest
 }
 
+// readLimit returns the limit in a file of a control group. In version 1, memory.stat has the
+// lowest limit of the group and its ancestors, including those that a container can't see.
 func readLimit(root fs.FS, file string) Limit {
-	text, _ := fs.ReadFile(root, file) // a missing file sets no limit
-	n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+	b, _ := fs.ReadFile(root, file) // a missing file sets no limit
+	text := string(b)
+	if path.Base(file) == "memory.stat" {
+		_, text, _ = strings.Cut(text, "hierarchical_memory_limit ")
+		text, _, _ = strings.Cut(text, "\n")
+	}
+	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
 	if err != nil || n >= 1<<62 { // without a limit, version 2 has "max" and version 1 a huge number
 		return 0
 	}

@@ -24,6 +24,10 @@ func TestCgroupLimit(t *testing.T) {
 		"container with version 1": {"5:cpu,cpuacct:/x\n4:memory:/docker/1f\n0::/\n", map[string]string{
 			"memory/memory.limit_in_bytes": "5000\n", "x/memory.max": "1\n",
 		}, 5000},
+		"hidden ancestor with version 1": {"4:memory:/ecs/task/1f\n", map[string]string{
+			"memory/memory.limit_in_bytes": "9223372036854771712\n",
+			"memory/memory.stat":           "cache 1\nhierarchical_memory_limit 3000\nhierarchical_memsw_limit 6000\n",
+		}, 3000},
 		"no limit with version 1":     {"4:memory:/\n", map[string]string{"memory/memory.limit_in_bytes": "9223372036854771712\n"}, 0},
 		"group outside the namespace": {"0::/../other\n", map[string]string{"memory.max": "5000\n"}, 0},
 	} {
