@@ -1,4 +1,5 @@
-# Publishes a release when a version tag is pushed. Started by hand, it only builds.
+# Publishes a release when a version tag is pushed and the tests pass. Started by hand, it
+# only tests and builds.
 name: release
 
 on:
@@ -7,15 +8,29 @@ on:
   workflow_dispatch:
 
 permissions:
-  contents: write
-  packages: write
+  contents: read
 
 defaults:
   run:
     shell: bash -el {0} # a login shell has micromamba's programs in PATH
 
 jobs:
+  test:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+      - run: .ci/run # skips the tests that need root on Debian
+
   release:
+    needs: test
+    permissions:
+      contents: write
+      packages: write
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
