@@ -16,7 +16,10 @@ const (
 		useradd --system --user-group --home-dir /var/lib/muster --shell /usr/sbin/nologin muster
 		install -D -m 644 contrib/systemd/muster.yaml /etc/muster/muster.yaml
 		install -m 644 contrib/systemd/muster.service /etc/systemd/system/`
-	upgradeArchive = "cd " + archiveName + "; install muster /usr/local/bin/ && systemctl restart muster"
+	upgradeArchive = "cd " + archiveName + `
+		install muster /usr/local/bin/
+		install -m 644 contrib/systemd/muster.service /etc/systemd/system/
+		systemctl daemon-reload && systemctl restart muster`
 )
 
 // machine is a container whose first process is systemd. It has a copy-on-write view of the
@@ -105,7 +108,9 @@ func testCluster(t *testing.T, install, upgrade string) {
 	background(t, "prometheus", "--config.file", dist(t, "prometheus.yaml"), "--storage.tsdb.path=/run/prometheus")
 	awaitMonitored(t, 3)
 
-	machines[2].awaitRestart("systemctl kill --kill-who=main --signal=KILL muster")
+	for _, signal := range []string{"KILL", "ABRT", "HUP"} { // the watchdog sends ABRT
+		machines[2].awaitRestart("systemctl kill --kill-who=main --signal=" + signal + " muster")
+	}
 	machines[2].await("hello", "muster get greeting --endpoint 127.0.0.3:2379")
 
 	m := machines[0]
