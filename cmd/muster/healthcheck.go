@@ -19,7 +19,6 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
-	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/internal/address"
@@ -32,7 +31,8 @@ func (a *app) healthcheckCommand() *cobra.Command {
 		Use:   "healthcheck",
 		Short: "Check whether the member in this container is ready for clients",
 		Long: `Check whether the member in this container is ready for clients. The exit code is 0 if
-it is ready, and 1 otherwise.
+it is ready, and 1 otherwise. A member is not ready without a quorum, so use --live where
+a failed check restarts the container or hides it from the other members.
 
 The command finds the member's process, and takes the address and the certificates from
 the flags, variables and configuration file of that process. If it finds no process, it
@@ -40,7 +40,12 @@ uses its own environment variables.`,
 		Args: noArgs,
 	}
 	timeout := cmd.Flags().Duration("timeout", 4*time.Second, "how long to wait for a response")
+	live := cmd.Flags().Bool("live", false, "check only that the member runs and responds, which needs no quorum")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		want := readiness
+		if *live {
+			want = liveness
+		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), *timeout)
 		defer cancel()
 		members := container.FindMembers()
@@ -53,11 +58,11 @@ uses its own environment variables.`,
 			if err != nil {
 				return fmt.Errorf("read the configuration of the member: %w", err)
 			}
-			if err := checkReady(ctx, cfg); err != nil {
+			if err := want.check(ctx, cfg); err != nil {
 				return err
 			}
 		}
-		fmt.Fprintln(a.out, "ready")
+		fmt.Fprintln(a.out, want.state)
 		return nil
 	}
 	return cmd
@@ -77,7 +82,7 @@ func memberConfig(m container.Member) (server.Config, error) {
 		if err != nil {
 			return server.Config{}, err
 		}
-		if _, err := etcdflags.Parse(slices.Concat(m.Args[:i], m.Args[i+1:]), settings.Env, set); err != nil {
+		if _, err := settings.Parse(slices.Concat(m.Args[:i], m.Args[i+1:]), set); err != nil {
 			return server.Config{}, err
 		}
 	} else if err := set.Parse(m.Args); err != nil {
@@ -108,8 +113,16 @@ func healthAddress(cfg server.Config) (network, addr string, secure bool) {
 	return network, addr, secure
 }
 
-// checkReady returns an error unless the local member with this configuration is ready.
-func checkReady(ctx context.Context, cfg server.Config) error {
+// healthProbe is a health endpoint, and the state of the member that it confirms.
+type healthProbe struct{ path, state string }
+
+var (
+	readiness = healthProbe{"/readyz", "ready"}
+	liveness  = healthProbe{"/livez", "alive"}
+)
+
+// check returns an error unless the local member with this configuration passes the probe.
+func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
 	network, addr, secure := healthAddress(cfg)
 	transport := &http.Transport{
 		DisableKeepAlives: true,
@@ -119,9 +132,9 @@ func checkReady(ctx context.Context, cfg server.Config) error {
 		// The certificate need not name the local address, and the request has no secret.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}
-	url := "http://localhost/readyz"
+	url := "http://localhost" + p.path
 	if secure {
-		url = "https://localhost/readyz"
+		url = "https://localhost" + p.path
 	}
 	needsCert := secure && cfg.TLS.ClientAuth
 	if c := cfg.TLS; needsCert && c.CertFile != "" {
@@ -149,7 +162,7 @@ func checkReady(ctx context.Context, cfg server.Config) error {
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		reason, err := io.ReadAll(io.LimitReader(resp.Body, 4096))
-		return errors.Join(fmt.Errorf("the member at %s is not ready:\n%s", addr, reason), err)
+		return errors.Join(fmt.Errorf("the member at %s is not %s:\n%s", addr, p.state, reason), err)
 	}
 	return nil
 }

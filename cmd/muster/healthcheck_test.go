@@ -34,8 +34,12 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 				t.Fatal(err)
 			}
 			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-				err = checkReady(t.Context(), cfg)
+				err = readiness.check(t.Context(), cfg)
 				if err == nil && tt.err == "" || err != nil && tt.err != "" && strings.Contains(err.Error(), tt.err) {
+					// Docker Swarm lets members find each other only after this check has passed.
+					if err := liveness.check(t.Context(), cfg); err != nil {
+						t.Error(err)
+					}
 					return
 				}
 			}

@@ -50,7 +50,11 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 				}
 			}
 			flags.SetRootPassword(settings.RootPassword)
-			result, err := etcdflags.Parse(args, settings.Env, set)
+			settings.StoredNames = func(dir string) (member, cluster string) {
+				stored, _ := muster.Inspect(dir) // serve reports the error
+				return stored.Name, stored.Cluster
+			}
+			result, err := settings.Parse(args, set)
 			switch {
 			case errors.Is(err, etcdflags.ErrHelp):
 				return etcdflags.PrintHelp(a.out)

@@ -83,6 +83,10 @@ client-transport-security: {cert-file: /files/cert, key-file: /files/key, truste
 		{"variables", "/var/lib/etcd", "-e ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:4001 IMAGE", "--endpoints 127.0.0.1:4001"},
 		{"tls", "/default.etcd", "--entrypoint etcd IMAGE --config-file /files/etcd.yaml", "--endpoints https://127.0.0.1:4001 --cacert /files/ca --cert /files/cert --key /files/key"},
 		{"bitnami", "/bitnami/etcd", "--user 1001 -e ALLOW_NONE_AUTHENTICATION=yes IMAGE", ""},
+		{"datadir", "/bitnami/etcd", "-e ALLOW_NONE_AUTHENTICATION=yes -e ETCD_DATA_DIR=/etcd-data IMAGE", ""},
+		{"merged", "/bitnami", "-v /run/files/etcd.yaml:/opt/bitnami/etcd/conf/etcd.yaml:ro -e ALLOW_NONE_AUTHENTICATION=yes " +
+			"-e ETCD_CFG_LISTEN_CLIENT_URLS=https://0.0.0.0:4002 IMAGE",
+			"--endpoints https://127.0.0.1:4002 --cacert /files/ca --cert /files/cert --key /files/key"},
 		{"password", "/bitnami", "--user 1001:1001 -e ETCD_ROOT_PASSWORD_FILE=/files/password IMAGE /opt/bitnami/scripts/etcd/run.sh", "--user root:secret"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -128,8 +132,9 @@ func TestBitnamiClusterRequiresThePassword(t *testing.T) {
 			-e ETCD_NAME=%[1]s -e ETCD_LISTEN_PEER_URLS=http://0.0.0.0:2380 -e ETCD_ADVERTISE_CLIENT_URLS=http://%[1]s:2379
 			-e ETCD_INITIAL_CLUSTER=e1=http://e1:2380,e2=http://e2:2380,e3=http://e3:2380 IMAGE`, name))
 		if i == 0 {
-			out, _ := try(podman("healthcheck run e1")...)
-			contains(t, out, "unhealthy")
+			awaitHealthy(t, name) // Docker Swarm would not publish its name otherwise
+			out, _ := try(podman("exec e1 muster healthcheck")...)
+			contains(t, out, "is not ready")
 		}
 	}
 	for _, name := range names {

@@ -106,8 +106,10 @@ func config(version string) v1.Config {
 		Env:          []string{"PATH=/usr/local/bin", "MUSTER_CONTAINER=true"},
 		ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}, "2381/tcp": {}},
 		Healthcheck: &v1.HealthConfig{
-			Test:     []string{"CMD", binMuster, "healthcheck"},
-			Interval: 5 * time.Second, Timeout: 5 * time.Second, StartPeriod: time.Minute, Retries: 3,
+			// The check must not need a quorum. Docker Swarm publishes the DNS name of a task only
+			// when it is healthy, and ends a task that is unhealthy after the start period.
+			Test:     []string{"CMD", binMuster, "healthcheck", "--live"},
+			Interval: 5 * time.Second, Timeout: 5 * time.Second, StartPeriod: 30 * time.Minute, Retries: 3,
 		},
 		Labels: map[string]string{
 			"org.opencontainers.image.title":       "muster",

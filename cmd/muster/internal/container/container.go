@@ -67,8 +67,13 @@ func EtcdVariables(env map[string]string) []string {
 // isSetting reports whether a variable sets a flag of etcd or Bitnami's authentication.
 func isSetting(variable string) bool {
 	name, ok := strings.CutPrefix(variable, "ETCD_")
-	flag := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "EXPERIMENTAL_"), "_", "-"))
-	return variable == allowNone || variable == rootPassword || variable == configFile || ok && slices.Contains(etcdflags.Names(), flag)
+	return variable == allowNone || variable == rootPassword || variable == configFile ||
+		ok && slices.Contains(etcdflags.Names(), flagOf(name))
+}
+
+// flagOf returns the flag that etcd's variable ETCD_name sets.
+func flagOf(name string) string {
+	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, "EXPERIMENTAL_"), "_", "-"))
 }
 
 // Mounted reports whether a volume is mounted at dir.

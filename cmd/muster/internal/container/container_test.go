@@ -64,6 +64,7 @@ func TestEtcdSettings(t *testing.T) {
 		{env: image + "ETCD_ROOT_PASSWORD_FILE=secret", want: image + defaults, password: "a b"},
 		{env: open + "ETCD_LISTEN_CLIENT_URLS=u", volume: home, want: open + "ETCD_LISTEN_CLIENT_URLS=u"},
 		{env: image + "ETCD_CFG_CLIENT_CERT_FILE=c ETCD_CFG_CLIENT_CERT_AUTH=true", want: image + "ETCD_CERT_FILE=c ETCD_CLIENT_CERT_AUTH=true"},
+		{env: image + "ETCD_CFG_PEER_ALLOWED_CN=a", want: image + "ETCD_PEER_CERT_ALLOWED_CN=a"},
 		{env: image + "ETCD_CFG_CA_FILE=c", err: "not a setting"},
 		{env: open + "ETCD_ROOT_PASSWORD_FILE=missing", err: "missing"},
 		{env: open + "ETCD_ROOT_PASSWORD_FILE=empty", err: "is empty"},

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path"
 	"slices"
 	"strings"
 
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -31,27 +33,25 @@ type Settings struct {
 	RootPassword string
 	WorkDir      string   // the directory to change to, or ""
 	Notes        []string // for the log
+
+	// StoredNames returns the names of the member and of the cluster in a data directory.
+	// A caller that starts a member sets it before it calls Parse.
+	StoredNames func(dir string) (member, cluster string)
+
+	mounted func(dir string) bool
+	cfg     map[string]string // the values of ETCD_CFG_..., by the name of the flag
 }
 
 // EtcdSettings translates the variables of Bitnami's image into those of etcd, and applies
 // the defaults of the image that is being replaced. Outside muster's image, it changes nothing.
 // The function mounted reports whether a directory is a volume.
 func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settings, error) {
-	s := &Settings{Env: maps.Clone(env)}
+	s := &Settings{Env: maps.Clone(env), mounted: mounted, cfg: map[string]string{}}
 	if !Inside(env) {
 		return s, nil
 	}
 	if err := errors.Join(s.readFiles(), s.renameCfg()); err != nil {
 		return nil, err
-	}
-	_, hasPassword := s.Env[rootPassword]
-	s.RootPassword = s.take(rootPassword)
-	hasVolume := slices.ContainsFunc([]string{"/bitnami", bitnamiVolume, bitnamiData}, mounted)
-	if _, hasAllowNone := s.Env[allowNone]; hasAllowNone || hasPassword || hasVolume {
-		if err := s.checkBitnami(); err != nil {
-			return nil, err
-		}
-		s.bitnamiDefaults(!hasVolume && mounted(home))
 	}
 	// etcd's default data directory is relative, and must be in the user's volume.
 	switch {
@@ -63,7 +63,28 @@ func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settin
 	case mounted("/default.etcd"):
 		s.WorkDir = "/"
 	}
+	_, hasPassword := s.Env[rootPassword]
+	s.RootPassword = s.take(rootPassword)
+	if _, hasAllowNone := s.Env[allowNone]; hasAllowNone || hasPassword || s.inVolume(bitnamiData) {
+		if err := s.checkBitnami(); err != nil {
+			return nil, err
+		}
+		s.bitnamiDefaults()
+	}
 	return s, nil
+}
+
+// Parse is like [etcdflags.Parse] with the environment s.Env. Like Bitnami's image, it merges
+// the variables ETCD_CFG_... into the settings of a configuration file. It may add to s.Notes.
+func (s *Settings) Parse(args []string, serve *pflag.FlagSet) (*etcdflags.Result, error) {
+	if !Inside(s.Env) {
+		return etcdflags.Parse(args, s.Env, serve)
+	}
+	return etcdflags.ParseEdited(args, s.Env, serve, s.mergeInto)
+}
+
+func (s *Settings) note(format string, args ...any) {
+	s.Notes = append(s.Notes, fmt.Sprintf(format, args...))
 }
 
 // take removes a variable and returns its value.
@@ -95,7 +116,14 @@ func (s *Settings) readFiles() error {
 	return nil
 }
 
-// renameCfg replaces each variable ETCD_CFG_NAME by ETCD_NAME.
+// cfgNames has the settings whose key in the configuration file differs from their flag.
+var cfgNames = map[string]string{
+	"ALLOWED_HOSTNAME":      "CLIENT_CERT_ALLOWED_HOSTNAME",
+	"PEER_ALLOWED_HOSTNAME": "PEER_CERT_ALLOWED_HOSTNAME",
+	"PEER_ALLOWED_CN":       "PEER_CERT_ALLOWED_CN",
+}
+
+// renameCfg replaces each variable ETCD_CFG_NAME by ETCD_NAME, and records it in s.cfg.
 func (s *Settings) renameCfg() error {
 	for _, variable := range EtcdVariables(s.Env) {
 		name, ok := strings.CutPrefix(variable, cfgPrefix)
@@ -105,9 +133,11 @@ func (s *Settings) renameCfg() error {
 		if name != "CLIENT_CERT_AUTH" { // Bitnami's CLIENT_ names a section of the configuration file
 			name = strings.TrimPrefix(name, "CLIENT_")
 		}
+		name = cmp.Or(cfgNames[name], name)
 		if !isSetting("ETCD_" + name) {
 			return fmt.Errorf("%s is not a setting of etcd; `etcd --help` lists the settings", variable)
 		}
+		s.cfg[flagOf(name)] = s.Env[variable]
 		s.Env["ETCD_"+name] = s.take(variable)
 	}
 	return nil
@@ -128,9 +158,7 @@ func (s *Settings) checkBitnami() error {
 }
 
 // bitnamiDefaults sets the variables whose defaults differ between Bitnami's image and etcd.
-// otherVolume means that a volume is mounted at /var/lib/muster and none at Bitnami's path.
-// etcd's default data directory is then kept, because it is inside that volume.
-func (s *Settings) bitnamiDefaults(otherVolume bool) {
+func (s *Settings) bitnamiDefaults() {
 	setDefault := func(variable, value string) { s.Env[variable] = cmp.Or(s.Env[variable], value) }
 	for _, file := range []string{bitnamiConf + "/etcd.yaml", bitnamiConf + "/etcd.conf.yml"} {
 		if _, err := os.Lstat(file); !errors.Is(err, os.ErrNotExist) {
@@ -138,10 +166,10 @@ func (s *Settings) bitnamiDefaults(otherVolume bool) {
 		}
 	}
 	if s.Env[configFile] != "" {
-		return // the file replaces all variables
+		return // the file replaces etcd's variables
 	}
-	if dir := s.Env["ETCD_DATA_DIR"]; dir == "" && !otherVolume || path.Clean(dir) == bitnamiVolume {
-		s.Env["ETCD_DATA_DIR"] = bitnamiData
+	if dir := s.bitnamiDataDir(s.take("ETCD_DATA_DIR")); dir != "" {
+		s.Env["ETCD_DATA_DIR"] = dir
 	}
 	if s.Env["ETCD_LISTEN_CLIENT_URLS"] != "" {
 		return
@@ -151,7 +179,7 @@ func (s *Settings) bitnamiDefaults(otherVolume bool) {
 		setDefault("ETCD_ADVERTISE_CLIENT_URLS", "http://127.0.0.1:2379")
 	}
 	if s.Env["ETCD_CERT_FILE"] != "" || isYes(s.Env["ETCD_AUTO_TLS"]) {
-		s.Notes = append(s.Notes, "the default of ETCD_LISTEN_CLIENT_URLS does not use TLS; set it to https://0.0.0.0:2379")
+		s.note("the default of ETCD_LISTEN_CLIENT_URLS does not use TLS; set it to https://0.0.0.0:2379")
 	}
 }
 

@@ -51,6 +51,12 @@ type translator struct {
 // flag set of `muster serve`. As in etcd, the command line has priority over the
 // environment, and a configuration file replaces both. Parse reports all errors at once.
 func Parse(args []string, env map[string]string, serve *pflag.FlagSet) (*Result, error) {
+	return ParseEdited(args, env, serve, func(map[string]string) {})
+}
+
+// ParseEdited is like [Parse]. If there is a configuration file, it lets edit change the
+// settings that were read from the file. Their keys are the names of etcd's flags.
+func ParseEdited(args []string, env map[string]string, serve *pflag.FlagSet, edit func(map[string]string)) (*Result, error) {
 	t := &translator{given: map[string]string{}, serve: serve}
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
@@ -74,11 +80,15 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet) (*Result,
 	t.environment(env)
 	if *file != "" {
 		t.Notes = nil
-		if len(t.given) > 0 {
-			t.note("--config-file replaces all flags and environment variables of etcd; ignored: --%s", strings.Join(slices.Sorted(maps.Keys(t.given)), " --"))
-		}
-		clear(t.given)
+		replaced := t.given
+		t.given = map[string]string{}
 		t.readFile(*file)
+		edit(t.given)
+		maps.DeleteFunc(replaced, func(name, v string) bool { return t.given[name] == v })
+		if len(replaced) > 0 {
+			t.Notes = slices.Insert(t.Notes, 0, "--config-file replaces all flags and environment variables of etcd; ignored: --"+
+				strings.Join(slices.Sorted(maps.Keys(replaced)), " --"))
+		}
 	}
 	if len(t.errs) == 0 {
 		t.translate()

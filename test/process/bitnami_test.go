@@ -1,0 +1,50 @@
+package process
+
+import (
+	"context"
+	"os"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// The root password enables authentication at the first start, and new nodes then need an
+// approval. That must not keep out a founder or a wiped member.
+func TestBitnamiClusterFormsHealsAndGrows(t *testing.T) {
+	t.Parallel()
+	ms := named(t, 4)
+	start := func(m *member, state string, all ...*member) {
+		m.asProgram([]string{
+			"MUSTER_CONTAINER=true", "ETCD_ROOT_PASSWORD=root", "ETCD_BCRYPT_COST=4",
+			"ETCD_NAME=" + m.name, "ETCD_CFG_DATA_DIR=" + m.dir,
+			"ETCD_LISTEN_CLIENT_URLS=http://" + m.client, "ETCD_LISTEN_PEER_URLS=http://" + m.peer,
+			"ETCD_INITIAL_CLUSTER=" + initialCluster(all...), "ETCD_INITIAL_CLUSTER_STATE=" + state,
+		})
+	}
+	first := ms[:3]
+	for _, m := range first {
+		start(m, "new", first...)
+	}
+	ready(t, first...)
+	root := dialAs(t, "root", ms[0])
+	put(t, root, "k", "v")
+
+	ms[2].Kill()
+	if err := os.RemoveAll(ms[2].dir); err != nil {
+		t.Fatal(err)
+	}
+	start(ms[2], "new", first...)
+	ready(t, first...)
+	voters(t, ms[2], 3)
+
+	ask(t, "member add", func(ctx context.Context) (*clientv3.MemberAddResponse, error) {
+		return root.MemberAdd(ctx, []string{"http://" + ms[3].peer})
+	})
+	start(ms[3], "existing", ms...)
+	ready(t, ms...)
+	for _, m := range ms {
+		if v := get(t, dialAs(t, "root", m), "k"); v != "v" {
+			t.Errorf("%s has %q", m.name, v)
+		}
+	}
+}
