@@ -124,16 +124,21 @@ func exportState(r pebble.Reader, st *state) (etcdsnap.State, error) {
 	if err := cmp.Or(alarmErr, authErr, leaseErr); err != nil {
 		return out, fmt.Errorf("read revision %d: %w", st.current, err)
 	}
-	out.Alarms, out.Auth = alarms, etcdsnap.Auth{Enabled: users.Enabled(), Revision: users.Revision()}
+	out.Alarms, out.Auth = alarms, exportAuth(users)
+	return out, nil
+}
+
+func exportAuth(users *Auth) etcdsnap.Auth {
+	out := etcdsnap.Auth{Enabled: users.Enabled(), Revision: users.Revision()}
 	for _, name := range users.Users() {
 		u, _ := users.User(name)
-		out.Auth.Users = append(out.Auth.Users, u)
+		out.Users = append(out.Users, u)
 	}
 	for _, name := range users.Roles() {
 		r, _ := users.Role(name)
-		out.Auth.Roles = append(out.Auth.Roles, r)
+		out.Roles = append(out.Roles, r)
 	}
-	return out, nil
+	return out
 }
 
 // eachKeptVersion visits the key versions that remain once all compacted history has been

@@ -3,10 +3,12 @@ package kv
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -56,6 +58,38 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	})
 }
 
+// MigratedVersions calls visit with batches of all versions of keys that can be read at the
+// revisions from first to last. It returns [ErrCompacted] if first is compacted. The method
+// is for package server.
+func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	return s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
+		if first < st.compacted {
+			return ErrCompacted
+		}
+		var batch []etcdsnap.Change
+		var size int
+		err := eachVersion(ctx, sn, last, first, func(c mvcc.Change) {
+			batch = append(batch, etcdsnap.Change{KeyValue: c.KeyValue(), Sub: c.Sub})
+			if size += len(c.Key) + len(c.Value) + kvOverhead; size >= importBatchBytes {
+				if err := visit(batch); err != nil {
+					cancel(err)
+				}
+				batch, size = nil, 0
+			}
+		})
+		if err = cmp.Or(context.Cause(ctx), err); err != nil {
+			return err
+		}
+		return visit(batch)
+	})
+}
+
+// MigratedAuth returns all users and roles, sorted by name. They must not be modified. The
+// method is for package server.
+func (s *Store) MigratedAuth() etcdsnap.Auth { return exportAuth(s.Auth()) }
+
 func migrationKey() []byte { return mvcc.MetaKey("migration") }
 
 func readMigration(db pebble.Reader) (*record.Record, error) {
@@ -99,6 +133,9 @@ func (a *applier) fits(step *record.Step) bool {
 	switch {
 	case step.Seq != r.Seq:
 		return false
+	case r.Phase == record.Finished && step.Control != nil && step.Control.Phase == record.Finished:
+		// The data now belongs to the clients, so only the record may change.
+		return reflect.DeepEqual(step, &record.Step{Seq: step.Seq, Control: step.Control})
 	case !r.ReadOnly() && (step.Control == nil || step.Control.Phase != record.Following || a.baseRevision > 1):
 		return false
 	case step.Control != nil && step.Control.Phase == record.Finished && (step.Revision == 0 || step.Revision < r.Last.Revision):
@@ -145,6 +182,7 @@ func (a *applier) migrate(step *record.Step) error {
 	if step.Compared != nil {
 		r.Compared = *step.Compared
 	}
+	r.Alarmed = r.Alarmed || step.Alarmed
 	stored, err := json.Marshal(&r)
 	if err != nil {
 		return fmt.Errorf("encode the state of the migration: %w", err)

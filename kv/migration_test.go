@@ -46,5 +46,7 @@ func TestMigrationShowsWholeRevisionsAndRefusesStaleSteps(t *testing.T) {
 	d.put("a", "w")
 	d.expect(all(), "a=w@2.3.2 b=v@2.2.1", false, 2)
 	d.step(record.Step{Seq: 2, Control: following}, errStaleStep)
+	d.step(record.Step{Seq: 2, Control: finished, Compacted: 3}, errStaleStep)
+	d.step(record.Step{Seq: 2, Control: finished}, nil)
 	d.checkInvariants(t)
 }

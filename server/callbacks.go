@@ -83,7 +83,7 @@ func (c *callbacks) answer(ctx context.Context, _ cluster.NodeID, req []byte) ([
 			return nil, fmt.Errorf("%w: the server is starting", muster.ErrRefused)
 		}
 		if req[0] == migration.RequestType {
-			return s.migrator.Respond()
+			return s.migrator.Respond(ctx)
 		}
 		return s.leases.Answer(ctx, req[1:])
 	}

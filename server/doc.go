@@ -24,6 +24,7 @@
 //	POST /v1/migration                      starts a migration
 //	POST /v1/migration/finish               opens the cluster for writes after etcd's last one
 //	POST /v1/migration/abort                stops following etcd
+//	POST /v1/migration/back                 notes that `muster migrate back` has succeeded
 //
 // The port is open as soon as the node runs, even if the node is not in a cluster yet:
 // then /v1/why tells the reason.

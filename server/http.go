@@ -159,6 +159,7 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	mux.HandleFunc("POST /v1/migration", s.admin(s.startMigration))
 	mux.HandleFunc("POST /v1/migration/finish", s.admin(s.finishMigration))
 	mux.HandleFunc("POST /v1/migration/abort", s.admin(s.abortMigration))
+	mux.HandleFunc("POST /v1/migration/back", s.admin(s.noteMigrationBack))
 	return s.rootOnly(mux)
 }
 

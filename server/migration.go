@@ -43,6 +43,14 @@ func (s *Server) abortMigration(ctx context.Context, _ *http.Request) (any, erro
 	return Done{Done: "the migration is aborted"}, s.migrator.Abort(ctx)
 }
 
+func (s *Server) noteMigrationBack(ctx context.Context, r *http.Request) (any, error) {
+	var back migration.Return
+	if err := decodeBody(r, &back); err != nil {
+		return nil, err
+	}
+	return Done{Done: "the move back to etcd is noted"}, s.migrator.NoteReturn(ctx, back)
+}
+
 // decodeBody decodes the JSON body of a request, which may be empty.
 func decodeBody(r *http.Request, v any) error {
 	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<20)).Decode(v); err != nil && err != io.EOF {
@@ -58,6 +66,8 @@ func whyMigration(r *record.Record) []event.Reason {
 	switch {
 	case !r.ReadOnly():
 		return nil
+	case r.Difference() != "":
+		return []event.Reason{diagnose.Reason("migration_differs", "difference", r.Difference())}
 	case r.Phase == record.Aborted:
 		key = "migration_aborted"
 	case r.Incomplete():

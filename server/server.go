@@ -42,6 +42,7 @@ type member interface {
 	Survey(ctx context.Context) event.Survey
 	AbandonGenesis(ctx context.Context, gone []string) error
 	Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error)
+	Require(ctx context.Context, f cluster.Feature) error
 	Ready(ctx context.Context) error
 	Alive(ctx context.Context) error
 	Stop(ctx context.Context) error
@@ -134,6 +135,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb := &callbacks{store: store, metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
+	nc.Features = append(cluster.Features{migration.Feature}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cb.addTo(&nc)

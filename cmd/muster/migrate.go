@@ -49,11 +49,20 @@ credentials for etcd in their data directories. Repeat the command to replace th
 		if (source.Key != "" || source.Password != "") && slices.ContainsFunc(s.Endpoints, isPlainRemote) {
 			fmt.Fprintln(a.err, "warning: the credentials for etcd are sent to muster without TLS")
 		}
-		st, err := a.changeMigration(ctx, s, "", source, func(st migration.Status) bool { return *noWait || st.Phase != migration.Copying })
-		if err != nil {
-			return err
+		copied := func(st migration.Status) bool { return *noWait || st.Phase != migration.Copying }
+		st, err := a.changeMigration(ctx, s, migrationChange{
+			body: source,
+			done: copied,
+			hint: "The cluster goes on copying, and etcd is unchanged. Check with `muster migrate status`,\n" +
+				"or give up with `muster migrate abort`.",
+		})
+		if err == nil {
+			err = s.printMigration(st)
 		}
-		return s.printMigration(st)
+		if err == nil && (st.Phase == record.Aborted || st.Difference != "") {
+			err = errors.New(cmp.Or(st.Difference, "another command has aborted the migration"))
+		}
+		return err
 	})
 }
 
@@ -112,8 +121,8 @@ With --stop-writes, etcd refuses all writes of keys from then on. Without it, st
 clients first: a later write to etcd does not reach muster. In both cases etcd still renews
 leases, so move the clients within --lease-grace.
 
-If the migration can't be finished, etcd takes writes again and muster keeps following.
-The leader continues if you interrupt this command.`,
+If the migration can't be finished within --wait, etcd takes writes again and muster keeps
+following. Until then the leader continues, even if you interrupt this command.`,
 		Args: noArgs,
 	}
 	options := switchFlags(cmd.Flags(), "etcd", migration.DefaultTimeout)
@@ -122,15 +131,37 @@ The leader continues if you interrupt this command.`,
 		if err := checkSwitch(options); err != nil {
 			return err
 		}
-		st, err := a.changeMigration(ctx, s, "/finish", options, settled)
-		if err == nil {
-			err = s.printMigration(st)
+		deadline := time.Now().Add(options.Timeout)
+		hint := fmt.Sprintf("The cluster may make the switch until %s. After that the attempt lapses, also if muster\n"+
+			"is restarted. `muster migrate status` shows the outcome, and `muster migrate abort` cancels the attempt.",
+			deadline.Format("15:04:05 MST"))
+		if options.StopWrites {
+			hint += "\n" + disarmHint
+		} else {
+			hint += "\nThis command does not stop etcd's writes."
 		}
-		if err == nil && st.Phase != record.Finished {
-			err = fmt.Errorf("the migration is not finished: %s", cmp.Or(st.Failure, "another command has aborted or restarted it"))
+		st, err := a.changeMigration(ctx, s, migrationChange{path: "/finish", body: options, done: settled, deadline: deadline, hint: hint})
+		if err != nil {
+			return err
 		}
-		return err
+		return cmp.Or(s.printMigration(st), finishError(st))
 	})
+}
+
+const disarmHint = "etcd may refuse writes until muster's leader resumes them. If muster stays down and no client\n" +
+	"has written to it, resume them yourself: run `etcdctl alarm disarm` against etcd."
+
+// finishError returns an error unless the status allows moving the clients to muster.
+func finishError(st migration.Status) error {
+	switch {
+	case st.Phase == migration.MovedBack, st.Phase == migration.Stopped:
+		return errors.New("a later migration has moved the data to another cluster; a new migration needs a new cluster")
+	case st.Difference != "":
+		return errors.New(st.Difference)
+	case st.Phase != record.Finished:
+		return fmt.Errorf("the migration is not finished: %s", cmp.Or(st.Failure, "another command has aborted or restarted it"))
+	}
+	return nil
 }
 
 func (a *app) migrateAbortCommand() *cobra.Command {
@@ -142,7 +173,8 @@ muster keeps its copy and stays read-only. ` + "`muster migrate --from`" + ` con
 To use the members for something else, start them with empty data directories.`,
 		Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		st, err := a.changeMigration(ctx, s, "/abort", nil, settled)
+		hint := "Check with `muster migrate status`.\n" + disarmHint
+		st, err := a.changeMigration(ctx, s, migrationChange{path: "/abort", done: settled, hint: hint})
 		if err != nil {
 			return err
 		}
@@ -153,69 +185,62 @@ To use the members for something else, start them with empty data directories.`,
 // settled reports whether a command can stop waiting for a migration's switchover: either
 // etcd or muster accepts writes, or a problem prevents etcd's writes from being re-enabled.
 func settled(st migration.Status) bool {
-	return st.Phase == record.Finished || st.Phase != record.Finishing && (!st.Stopped || st.Problem != "")
+	if st.Phase == record.Finished {
+		return st.Activity == "" // the leader may be comparing again
+	}
+	return st.Phase != record.Finishing && (!st.Stopped || st.Problem != "")
 }
 
-// changeMigration sends a request, and then prints the progress until done returns true.
-// It gives up after a minute in which no member responds or the leader only fails.
-func (a *app) changeMigration(ctx context.Context, s *session, path string, body any, done func(migration.Status) bool) (migration.Status, error) {
+// migrationChange is a request that changes a migration, and says how to wait for its effect.
+type migrationChange struct {
+	path     string // below migrationPath
+	body     any
+	done     func(migration.Status) bool
+	deadline time.Time // after which the cluster gives up; zero: never
+	hint     string    // the state that the command leaves if it stops waiting
+}
+
+// changeMigration sends a request, and then prints the progress until c.done returns true.
+// It gives up on a signal, and soon after the deadline. Without a deadline, it gives up
+// after a minute in which no member responds or the leader only fails.
+func (a *app) changeMigration(ctx context.Context, s *session, c migrationChange) (migration.Status, error) {
+	waiting, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	unknown := func(err error) (migration.Status, error) {
+		return migration.Status{}, &exit.Error{Err: cmp.Or(context.Cause(waiting), err), Code: exit.Unknown, Hint: c.hint}
+	}
 	endpoints := slices.Clone(s.Endpoints)
-	if err := s.Post(ctx, migrationPath+path, body, new(any)); err != nil {
+	ctx, cancel := s.Timeout(waiting)
+	defer cancel()
+	if err := s.Post(ctx, migrationPath+c.path, c.body, new(any)); waiting.Err() != nil || exit.CodeOf(err) == exit.Unknown {
+		return unknown(err)
+	} else if err != nil {
 		return migration.Status{}, err
 	}
 	progress := a.newProgress()
 	for working := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 		var st migration.Status
-		ctx, cancel := s.Timeout(context.WithoutCancel(ctx))
+		ctx, cancel := s.Timeout(waiting)
 		err := s.Get(ctx, migrationPath, &st)
 		cancel()
 		switch {
 		case err != nil:
 			endpoints = append(endpoints[1:], endpoints[0])
 			s.Endpoints, st.Problem = endpoints, err.Error()
-		case done(st):
+		case c.done(st):
 			return st, nil
-		case st.Problem == "" || st.Phase == record.Finishing:
+		case st.Problem == "":
 			working = time.Now()
 		}
-		if time.Since(working) > time.Minute {
-			return st, &exit.Error{Err: errors.New(st.Problem), Code: exit.Unknown, Hint: "The cluster keeps trying. Check with `muster migrate status`."}
+		state, late := cmp.Or(st.Problem, st.Activity, string(st.Phase)), time.Since(working) > time.Minute
+		if !c.deadline.IsZero() { // a cluster that responds gets time to resume etcd's writes
+			late = time.Since(c.deadline) > time.Minute || err != nil && time.Now().After(c.deadline)
 		}
-		progress("%s", cmp.Or(st.Problem, st.Activity, string(st.Phase)))
+		if late || waiting.Err() != nil {
+			return unknown(fmt.Errorf("gave up waiting: %s", state))
+		}
+		progress("%s", state)
 	}
-}
-
-func (s *session) printMigration(st migration.Status) error {
-	return s.print(st, func(w io.Writer) {
-		line := func(show bool, name, format string, args ...any) {
-			if show {
-				fmt.Fprintf(w, "%-12s %s\n", name, fmt.Sprintf(format, args...))
-			}
-		}
-		line(true, "phase", "%s: %s", st.Phase, map[record.Phase]string{
-			migration.None:    "`muster migrate --from ENDPOINTS` starts a migration",
-			migration.Copying: "muster refuses reads and writes until it has the whole snapshot",
-			record.Following:  "muster serves reads; `muster migrate finish` opens it for writes",
-			record.Finishing:  "muster takes writes as soon as it has etcd's last revision",
-			record.Finished:   "muster takes writes; point the clients at it and stop etcd now, before leases expire",
-			record.Aborted:    "muster is read-only; `muster migrate --from ENDPOINTS` continues",
-		}[st.Phase])
-		if st.Phase == migration.None {
-			return
-		}
-		line(true, "from", "%s", strings.Join(st.From, ","))
-		line(true, "revision", "%d", st.Revision)
-		line(st.SourceRevision > 0, "behind", "%d revisions", st.Behind)
-		line(st.SourceRevision > 0, "rate", "%d revisions/s", st.Rate)
-		line(st.Agrees, "agrees", "yes, compared at revision %d", st.Compared)
-		line(st.Difference != "", "agrees", "no: %s", st.Difference)
-		line(!st.Agrees && st.Difference == "", "agrees", "not compared yet")
-		line(st.Stopped && st.Phase != record.Finishing, "etcd", "refuses writes (alarm CORRUPT) until `etcdctl alarm disarm`")
-		line(!st.Stopped && st.Phase == record.Finished, "etcd", "still takes writes, which no longer reach muster")
-		line(st.Activity != "", "activity", "%s", st.Activity)
-		line(st.Problem != "", "problem", "%s", st.Problem)
-		line(st.Failure != "", "last finish", "%s", st.Failure)
-	})
 }
 
 func (a *app) migrateBackCommand() *cobra.Command {
@@ -231,15 +256,20 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		Args: noArgs,
 	}
 	etcd, options := client.NewEtcd(cmd.Flags(), "to"), switchFlags(cmd.Flags(), "muster", time.Hour)
-	return a.migrationCommand(cmd, func(_ context.Context, s *session, _ []string) error {
+	return a.migrationCommand(cmd, func(ctx context.Context, s *session, _ []string) error {
 		from, fromErr := s.Cluster()
 		to, toErr := etcd.Cluster(s.Client)
 		if err := cmp.Or(fromErr, toErr, checkSwitch(options)); err != nil {
 			return err
 		}
-		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+		var st migration.Status // Back reports a cluster that does not respond
+		unfinished := []record.Phase{migration.Copying, record.Following, record.Finishing, record.Aborted}
+		if s.Get(ctx, migrationPath, &st) == nil && slices.Contains(unfinished, st.Phase) {
+			return errors.New("the migration to muster is not finished, so etcd still has all data; `muster migrate abort` ends it")
+		}
+		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 		defer stop()
-		ctx, cancel := context.WithTimeout(ctx, options.Timeout)
+		ctx, cancel := context.WithTimeoutCause(ctx, options.Timeout, fmt.Errorf("timed out after %s", options.Timeout))
 		defer cancel()
 		var last string
 		revision, err := migration.Back(ctx, from, to, *options, func(activity string) {
@@ -251,7 +281,15 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		if err != nil {
 			return fmt.Errorf("the move to etcd is not finished: %w", err)
 		}
-		return s.print(map[string]any{"revision": revision}, func(w io.Writer) {
+		result := migration.Return{Revision: revision}
+		ctx, cancel = s.Timeout(cmd.Context())
+		defer cancel()
+		if st.Phase != migration.None {
+			if err := s.Post(ctx, migrationPath+"/back", result, new(any)); err != nil {
+				fmt.Fprintf(a.err, "warning: `muster migrate status` may not show this move: %v\n", err)
+			}
+		}
+		return s.print(result, func(w io.Writer) {
 			fmt.Fprintf(w, "etcd and muster hold the same data at revision %d; point the clients at etcd, and stop muster\n", revision)
 		})
 	})

@@ -8,6 +8,8 @@ var migrationRows = []row{
 		"`muster migrate status` shows the progress"},
 	{"migration_aborted", "no member takes writes: the migration from etcd was aborted, and this copy is no longer updated",
 		"continue with `muster migrate --from {endpoints}`, or start all members with empty data directories"},
+	{"migration_differs", "no member takes writes: the migration was given up because {difference}",
+		"keep the clients on etcd; start all members with empty data directories, and run `muster migrate --from` again"},
 	{"migrated_away", "no member takes writes: a migration to another cluster has stopped them (alarm CORRUPT)",
 		"point the clients at the other cluster; to use this one instead, run `etcdctl alarm disarm`"},
 }

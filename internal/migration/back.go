@@ -5,23 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"slices"
+	"os"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
-
-// errCannotRepeat is wrapped by the errors of Back when a change made in muster can't be
-// reproduced through etcd's API.
-var errCannotRepeat = errors.New("a change made in muster can't be copied to etcd")
 
 // Back copies the writes of a muster cluster (from) to an etcd cluster (to), which must
 // have been restored from a snapshot of muster. Each revision is replayed as one
@@ -32,34 +26,65 @@ var errCannotRepeat = errors.New("a change made in muster can't be copied to etc
 //
 // Back keeps no state besides etcd's revision, so it can be called again after an error.
 func Back(ctx context.Context, from, to record.Cluster, options record.Switch, report func(activity string)) (revision int64, err error) {
-	b := &back{options: options, report: report}
+	b := &back{options: options, report: report, keeper: keeper{leases: map[int64]keptLease{}}}
+	var keeping sync.WaitGroup
+	defer keeping.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	keeping.Go(func() { b.keeper.run(ctx, to) })
 	for attempt := 0; ; attempt++ {
-		revision, err = b.attempt(ctx, from, to, attempt)
-		if errors.Is(err, errDiffers) || errors.Is(err, errCannotRepeat) || errors.Is(err, errHistoryLost) {
-			err = fmt.Errorf("%w; restore etcd from a new snapshot of muster, and try again", err)
-			break
+		if revision, err = b.attempt(ctx, from, to, attempt); err == nil {
+			return revision, nil
 		}
-		if err == nil || errors.Is(err, errSameCluster) || errors.Is(err, errAlarm) || ctx.Err() != nil {
-			break
+		if isPermanent(err) {
+			return 0, b.giveUp(ctx, from, err)
 		}
-		report("retrying: " + err.Error())
-		_ = sleep(ctx, checkInterval)
-	}
-	if err != nil && b.stoppedBefore { // that call may have succeeded, so etcd may be in use
-		return 0, fmt.Errorf("%w; an earlier run has stopped muster's writes, and `etcdctl alarm disarm` resumes them", err)
-	}
-	if err != nil && b.stopped {
-		if rerr := resume(context.WithoutCancel(ctx), from); rerr != nil {
-			err = fmt.Errorf("%w; muster may refuse writes until you run `etcdctl alarm disarm`: %w", err, rerr)
+		if ctx.Err() == nil {
+			report("retrying: " + err.Error())
+		}
+		if sleep(ctx, checkInterval) != nil {
+			return 0, b.giveUp(ctx, from, context.Cause(ctx))
 		}
 	}
-	return revision, err
 }
 
 var (
 	errSameCluster = errors.New("--to and --endpoint name the same cluster")
 	errAlarm       = errors.New("etcd refuses writes because it has an alarm; check `etcdctl alarm list`, then run `etcdctl alarm disarm`")
+	errLimits      = errors.New("restart etcd with a higher --max-request-bytes or --max-txn-ops, and run this command again")
+	errTempDir     = errors.New("set TMPDIR to a directory with room for a snapshot of each cluster")
+
+	errOtherWriter  = fmt.Errorf("%w: another client has written to etcd, or a lease has expired there", errDiffers)
+	errUsersChanged = fmt.Errorf("%w: users or roles have changed since the snapshot", errDiffers)
 )
+
+// isPermanent reports whether another attempt of Back would be useless after err.
+func isPermanent(err error) bool {
+	for _, target := range []error{errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errTempDir, errDisarmed} {
+		if errors.Is(err, target) {
+			return true
+		}
+	}
+	return false
+}
+
+// giveUp resumes muster's writes if this call has stopped them. It returns err with a
+// description of the state that Back leaves.
+func (b *back) giveUp(ctx context.Context, muster record.Cluster, err error) error {
+	if errors.Is(err, errDiffers) || errors.Is(err, errHistoryLost) {
+		err = fmt.Errorf("%w; unless the clients already use etcd, restore it from a new snapshot of muster, and try again", err)
+	}
+	switch {
+	case b.stoppedBefore: // that call may have succeeded, so etcd may be in use
+		return fmt.Errorf("%w; an earlier run has stopped muster's writes, and `etcdctl alarm disarm` resumes them", err)
+	case !b.stopped:
+		return fmt.Errorf("%w; this run has not stopped muster's writes", err)
+	}
+	if rerr := resume(context.WithoutCancel(ctx), muster); rerr != nil {
+		return fmt.Errorf("%w; muster may refuse writes until you run `etcdctl alarm disarm`: %w", err, rerr)
+	}
+	return fmt.Errorf("%w; muster takes writes again", err)
+}
 
 // resume clears the alarm by which a migration has stopped writes to the cluster c.
 func resume(ctx context.Context, c record.Cluster) error {
@@ -80,6 +105,14 @@ type back struct {
 	compared      comparison
 	stopped       bool // this call may have stopped muster's writes
 	stoppedBefore bool // an earlier call has stopped them
+	alarmed       bool // muster has confirmed this call's alarm
+
+	keeper keeper
+	minTTL int64        // etcd raises shorter TTLs to this one
+	newest atomic.Int64 // a recent revision of muster
+
+	replaying     sync.Mutex      // held while keys or leases are written to etcd; guards leaseCopiedAt
+	leaseCopiedAt map[int64]int64 // by lease ID: a revision that muster had before the lease was copied
 }
 
 func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int) (last int64, err error) {
@@ -94,36 +127,86 @@ func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int
 	if b.etcd.cluster.ID == b.muster.cluster.ID {
 		return 0, errSameCluster
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return b.keepLeases(ctx) })
-	group.Go(func() (err error) { // a watch would not notice a member that stops responding
-		for err == nil {
-			_ = sleep(ctx, time.Second)
-			_, err = b.muster.revision(ctx)
-		}
-		return err
-	})
-	group.Go(func() error {
+	b.leaseCopiedAt = map[int64]int64{}
+	err = runTogether(ctx, b.probe, func(ctx context.Context) error {
 		if err := b.checkCopy(ctx); err != nil {
 			return err
 		}
-		group.Go(func() error {
-			return b.muster.watch(ctx, b.copied.Load(), func(changes []*mvccpb.KeyValue) error { return b.repeat(ctx, changes) })
-		})
-		b.stopped = b.options.StopWrites
-		revision, err := switchover{b.options, b.muster, b.copied.Load, b.report, b.synchronize}.run(ctx)
-		if err == nil {
-			last = revision
-			cancel()
+		if err := b.readMinTTL(ctx); err != nil {
+			return err
 		}
-		return err
+		return runTogether(ctx, b.replay, func(ctx context.Context) (err error) {
+			last, err = b.finish(ctx)
+			return err
+		})
 	})
-	if err := group.Wait(); last == 0 {
+	return last, err
+}
+
+// probe reads from both clusters until an error occurs. A watch or a download would not
+// notice a member that stops responding.
+func (b *back) probe(ctx context.Context) error {
+	for {
+		revision, err := b.muster.revision(ctx)
+		if err == nil {
+			b.newest.Store(revision)
+			_, err = b.etcd.revision(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		_ = sleep(ctx, time.Second) // the next request returns the error
+	}
+}
+
+// finish compares everything, makes the switchover, and returns the final revision.
+func (b *back) finish(ctx context.Context) (int64, error) {
+	if err := b.verify(ctx); errors.Is(err, syscall.ENOSPC) {
+		return 0, fmt.Errorf("%w; %w", err, errTempDir)
+	} else if err != nil {
 		return 0, err
 	}
-	return last, nil
+	final, err := switchover{
+		Switch:      b.options,
+		source:      b.muster,
+		copied:      b.copied.Load,
+		report:      b.report,
+		synchronize: b.synchronize,
+		stop:        b.stopWrites,
+		summary:     b.etcd.summary,
+	}.run(ctx)
+	return final.Revision, err
+}
+
+// verify compares the history, users, passwords and roles, by a snapshot of each cluster.
+func (b *back) verify(ctx context.Context) error {
+	dir, err := os.MkdirTemp("", "muster-migrate-back")
+	if err != nil {
+		return fmt.Errorf("%w; %w", err, errTempDir)
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	b.report("comparing snapshots of both sides in " + dir)
+	theirs, err := b.etcd.snapshot(ctx, dir, "etcd", func(string) {})
+	if err != nil {
+		return err
+	}
+	ours, err := b.muster.snapshot(ctx, dir, "muster", func(string) {})
+	if err != nil {
+		return err
+	}
+	return compareSnapshots(ctx, ours, theirs)
+}
+
+// stopWrites raises muster's alarm, unless an operator has cleared it during this call.
+func (b *back) stopWrites(ctx context.Context) error {
+	if b.alarmed {
+		return b.muster.checkStopped(ctx)
+	}
+	b.report("stopping muster's writes; if this command is killed, run it again, or resume them with `etcdctl alarm disarm`")
+	// Wait for the response, or the request could overtake the one that clears the alarm.
+	err := b.muster.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
+	b.stopped, b.alarmed = true, err == nil
+	return err
 }
 
 // checkCopy returns an error unless etcd's data equals muster's data as of etcd's current
@@ -134,7 +217,7 @@ func (b *back) checkCopy(ctx context.Context) error {
 		return err
 	}
 	if !b.stopped {
-		b.stoppedBefore = slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.MemberID == etcdsnap.MigrationAlarm })
+		b.stoppedBefore = hasMigrationAlarm(alarms)
 	}
 	if alarms, err = b.etcd.alarms(ctx); err != nil || len(alarms) > 0 {
 		return cmp.Or(err, errAlarm)
@@ -144,34 +227,39 @@ func (b *back) checkCopy(ctx context.Context) error {
 		return err
 	}
 	b.copied.Store(revision)
-	b.compared.muster, b.compared.etcd, b.compared.revision = b.muster, b.etcd, b.copied.Load
-	b.report("comparing both sides")
-	err = b.synchronize(ctx, false)
+	b.compared = comparison{muster: b.muster, etcd: b.etcd, revision: b.copied.Load}
+	b.report(comparing)
+	err = b.compare(ctx)
 	if errors.Is(err, rpctypes.ErrGRPCCompacted) || errors.Is(err, rpctypes.ErrGRPCFutureRev) {
 		return fmt.Errorf("%w: etcd is at revision %d, which muster has compacted or not reached", errDiffers, revision)
 	}
 	return err
 }
 
-// synchronize checks that etcd and muster have the same keys, users and roles. If last is
-// true, writes to muster have ended: synchronize then also copies the leases to etcd, and
-// checks that no other client has written there.
+// compare checks that etcd and muster have the same keys, and the same version of their
+// users and roles.
+func (b *back) compare(ctx context.Context) error {
+	ours, ourErr := b.muster.users(ctx)
+	theirs, theirErr := b.etcd.users(ctx)
+	if err := cmp.Or(ourErr, theirErr); err != nil || ours != theirs {
+		return cmp.Or(err, errUsersChanged)
+	}
+	return b.compared.advance(ctx)
+}
+
+// synchronize compares etcd with muster, copies the leases to etcd, and checks that no other
+// client has written there. last is true once writes to muster have ended.
 func (b *back) synchronize(ctx context.Context, last bool) error {
-	var auth [2]*pb.AuthStatusResponse
-	for i, r := range []*remote{b.muster, b.etcd} {
-		var err error
-		if auth[i], err = pb.NewAuthClient(r.conn).AuthStatus(ctx, &pb.AuthStatusRequest{}); err != nil {
+	if err := b.compare(ctx); err != nil {
+		return err
+	}
+	if err := b.syncLeases(ctx, last); err != nil {
+		return err
+	}
+	if last { // a client may just have renewed its lease in muster
+		if err := b.keeper.renewAll(ctx); err != nil {
 			return err
 		}
-	}
-	if auth[0].Enabled != auth[1].Enabled || auth[0].AuthRevision != auth[1].AuthRevision {
-		return fmt.Errorf("%w: users or roles have changed since the snapshot", errCannotRepeat)
-	}
-	if err := b.compared.advance(ctx); err != nil || !last {
-		return err
-	}
-	if err := b.syncLeases(ctx); err != nil {
-		return err
 	}
 	theirs, err := b.etcd.revision(ctx)
 	if err != nil {
@@ -182,66 +270,4 @@ func (b *back) synchronize(ctx context.Context, last bool) error {
 		return errOtherWriter
 	}
 	return err
-}
-
-var errOtherWriter = fmt.Errorf("%w: another client has written to etcd, or a lease has expired there", errDiffers)
-
-// keepLeases keeps all leases in etcd alive until an error occurs. An expiring lease
-// would delete its keys, and etcd's revisions would no longer match muster's.
-func (b *back) keepLeases(ctx context.Context) error {
-	for {
-		ids, err := b.etcd.leases(ctx)
-		if err != nil {
-			return err
-		}
-		stream, err := b.etcd.LeaseKeepAlive(ctx)
-		if err != nil {
-			return err
-		}
-		go func() { // Recv returns the errors
-			for id := range ids {
-				_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: id})
-			}
-			_ = stream.CloseSend()
-		}()
-		for err == nil {
-			_, err = stream.Recv()
-		}
-		if err != io.EOF {
-			return err
-		}
-		_ = sleep(ctx, 500*time.Millisecond) // the shortest TTL is 2 s
-	}
-}
-
-// syncLeases grants and revokes leases in etcd until etcd has the same leases as muster.
-// Replaying watch events is not enough, because a lease without keys causes no events.
-func (b *back) syncLeases(ctx context.Context) error {
-	theirs, err := b.etcd.leases(ctx)
-	if err != nil {
-		return err
-	}
-	ours, err := b.muster.leases(ctx)
-	if err != nil {
-		return err
-	}
-	if err := catchUp(ctx, b.muster, b.copied.Load); err != nil { // until the keys of revoked leases are deleted
-		return err
-	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrency)
-	for id := range ours {
-		if !theirs[id] {
-			group.Go(func() error { return b.grant(ctx, id) })
-		}
-	}
-	for id := range theirs {
-		if !ours[id] {
-			group.Go(func() error {
-				_, err := b.etcd.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
-				return err
-			})
-		}
-	}
-	return group.Wait()
 }

@@ -2,7 +2,6 @@ package migration
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,8 @@ import (
 // These errors must not contain keys, because they appear in the migration's status,
 // which anybody may read.
 var errDiffers = errors.New("etcd and muster differ")
+
+const comparing = "comparing both sides" // an activity
 
 // rangeStreamer reads keys from muster; see kv.Store.RangeStream.
 type rangeStreamer interface {
@@ -64,7 +65,12 @@ func (c *comparison) compareAll(ctx context.Context) error {
 			}
 			// etcd visits every key of a range, whatever the limit, so the range must be exact.
 			end := keyAfter(part.Kvs[len(part.Kvs)-1].Key)
-			err := c.compareRange(ctx, from, end, revision, part.Kvs)
+			var err error
+			if len(from)+len(end) <= stepBytes/16 {
+				err = c.compareRange(ctx, from, end, revision, part.Kvs)
+			} else { // etcd may refuse a request with both keys
+				err = c.compareEach(ctx, revision, part.Kvs)
+			}
 			if err == nil {
 				from = end
 			}
@@ -83,19 +89,26 @@ func (c *comparison) compareChanged(ctx context.Context, since, revision int64) 
 	if err != nil {
 		return err
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrency)
 	changed := &pb.RangeRequest{Key: allKeys, RangeEnd: allKeys, Revision: revision, MinModRevision: since + 1}
-	err = c.muster.RangeStream(ctx, changed, stepBytes, func(part *pb.RangeResponse) error {
-		for i, kv := range part.Kvs {
-			group.Go(func() error { return c.compareRange(ctx, kv.Key, nil, revision, part.Kvs[i:i+1]) })
+	return c.muster.RangeStream(ctx, changed, stepBytes, func(part *pb.RangeResponse) error {
+		if err := c.compareEach(ctx, revision, part.Kvs); err != nil {
+			return err
 		}
 		if part.Header != nil && part.Count != theirs.Count {
 			return fmt.Errorf("%w at revision %d: etcd has %d keys, and muster has %d", errDiffers, revision, theirs.Count, part.Count)
 		}
 		return nil
 	})
-	return cmp.Or(group.Wait(), err)
+}
+
+// compareEach compares muster's key-value pairs with etcd's, with one request for each.
+func (c *comparison) compareEach(ctx context.Context, revision int64, ours []*mvccpb.KeyValue) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrency)
+	for i, kv := range ours {
+		group.Go(func() error { return c.compareRange(ctx, kv.Key, nil, revision, ours[i:i+1]) })
+	}
+	return group.Wait()
 }
 
 // compareRange reads the range [from, end) from etcd at the given revision. It returns an

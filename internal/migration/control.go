@@ -27,6 +27,10 @@ func refusedf(format string, args ...any) error {
 
 var errNotStarted = refusedf("no migration is running; `muster migrate --from ENDPOINTS` starts one")
 
+func refuseDiffering(r *record.Record) error {
+	return refusedf("%s; start all members with empty data directories, and migrate again", r.Difference())
+}
+
 // Start begins to copy the etcd cluster described by source into this cluster, which must
 // be empty. If a migration is already running or was aborted, Start continues that
 // migration with the endpoints and credentials in source.
@@ -38,9 +42,12 @@ func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 	if err != nil {
 		return err
 	}
+	if r.Phase == record.Aborted && r.Difference() != "" {
+		return refuseDiffering(r)
+	}
 	if r.ReadOnly() {
 		source.ID = r.Source.ID
-	} else if err := m.checkNewCluster(ctx); err != nil {
+	} else if err := m.checkNewCluster(); err != nil {
 		return err
 	}
 	remote, err := connect(ctx, source, 0)
@@ -54,20 +61,19 @@ func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 	if _, err := pb.NewAuthClient(remote.conn).RoleList(ctx, &pb.AuthRoleListRequest{}); errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		return refusedf("can't take a snapshot of etcd: %v", errNeedsRoot)
 	}
+	if !r.ReadOnly() { // last, because a required feature rules out earlier releases for good
+		if err := m.require(ctx); err != nil {
+			return err
+		}
+	}
 	next := record.Control{Phase: record.Following, Source: remote.cluster, Stopped: r.ReadOnly() && r.Stopped}
 	return m.propose(ctx, r, record.Step{Control: &next, Compared: new(int64)})
 }
 
-// checkNewCluster returns an error unless the store is empty and every member is running
-// a release that supports migrations.
-func (m *Migrator) checkNewCluster(ctx context.Context) error {
+// checkNewCluster returns an error unless the store is empty.
+func (m *Migrator) checkNewCluster() error {
 	if m.revision() > 1 || len(m.Store.Leases()) > 0 || m.Store.Auth().Revision() > 1 {
 		return refusedf("this cluster has or had keys, leases, users or roles; a migration needs a new cluster")
-	}
-	for _, member := range m.Node.Status().Members {
-		if _, err := m.Node.Ask(ctx, member.ID, []byte{RequestType}); err != nil {
-			return refusedf("member %s is down, or its release does not support migrations; start or upgrade it: %v", member.Name, err)
-		}
 	}
 	return nil
 }
@@ -78,15 +84,21 @@ func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
 	switch {
 	case err != nil, r.Phase == record.Finished:
 		return err
+	case r.Difference() != "":
+		return refuseDiffering(r)
 	case r.Phase == "", r.Phase == record.Aborted:
 		return errNotStarted
 	case !r.Copied:
 		return refusedf("the cluster is still copying the snapshot of etcd; `muster migrate status` shows the progress")
 	}
+	if err := m.require(ctx); err != nil { // a leader of an earlier release would ignore the deadline
+		return err
+	}
 	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
 	// If an earlier attempt has stopped the writes, they must stay stopped.
 	options.StopWrites = options.StopWrites || r.Stopped
 	next := record.Control{Phase: record.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
+	next.Deadline = time.Now().Add(options.Timeout).UnixMilli()
 	return m.propose(ctx, r, record.Step{Control: &next})
 }
 
@@ -100,7 +112,28 @@ func (m *Migrator) Abort(ctx context.Context) error {
 	case r.Phase == "":
 		return errNotStarted
 	case r.Phase == record.Finished:
-		return refusedf("the migration is finished, and this cluster takes writes; `muster migrate back` returns to etcd")
+		return refusedf("the migration is finished; `muster migrate back` returns to etcd")
 	}
 	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: record.Aborted, Source: r.Source, Stopped: r.Stopped}})
+}
+
+// Return is the body of POST /v1/migration/back, and the result of `muster migrate back`.
+type Return struct {
+	Revision int64 `json:"revision"` // at which etcd and muster held the same data
+}
+
+// NoteReturn records that [Back] has succeeded, so that the status of a finished migration
+// no longer directs clients to muster. In other phases it does nothing.
+func (m *Migrator) NoteReturn(ctx context.Context, back Return) error {
+	r, err := m.latest(ctx)
+	if err != nil || r.Phase != record.Finished {
+		return err
+	}
+	if back.Revision < 1 || back.Revision > m.revision() {
+		return fmt.Errorf("%w: this cluster has no revision %d", muster.ErrConfig, back.Revision)
+	}
+	if err := m.require(ctx); err != nil {
+		return err
+	}
+	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}})
 }

@@ -21,22 +21,27 @@ func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) err
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	path := filepath.Join(dir, "db")
-	_, err = etcdsnap.Download(ctx, s.source.conn, path, func(step string, percent int) {
-		s.report(fmt.Sprintf("%s a snapshot of etcd: %d %%", step, percent))
-	})
-	if err == nil {
-		err = etcdsnap.Verify(path)
-	}
-	if err != nil {
-		return fmt.Errorf("take a snapshot of etcd: %w", err)
-	}
-	f, err := etcdsnap.Open(path)
+	f, err := s.source.snapshot(ctx, dir, "etcd", s.report)
 	if err != nil {
 		return err
 	}
 	defer s.report("")
 	return use(f)
+}
+
+// snapshot downloads a snapshot to dir. name names the cluster in messages, and the file.
+func (r *remote) snapshot(ctx context.Context, dir, name string, report func(activity string)) (*etcdsnap.File, error) {
+	path := filepath.Join(dir, name)
+	_, err := etcdsnap.Download(ctx, r.conn, path, func(step string, percent int) {
+		report(fmt.Sprintf("%s a snapshot of %s: %d %%", step, name, percent))
+	})
+	if err == nil {
+		err = etcdsnap.Verify(path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("take a snapshot of %s: %w", name, err)
+	}
+	return etcdsnap.Open(path)
 }
 
 // copySnapshot brings the local store up to date with the etcd snapshot f. The missing

@@ -10,9 +10,12 @@
 //     revisions that are still missing here.
 //   - follow.go applies the events of a watch on all keys.
 //   - poll.go copies what a watch does not show: leases, users, roles and compactions.
-//   - compare.go compares the keys of etcd and muster.
+//   - verify.go compares everything, once for each connection to etcd.
+//   - compare.go compares the keys that change afterwards.
 //   - finish.go waits for the last write and opens the cluster for writes.
+//   - observe.go looks for writes that etcd takes after the switch.
 //
 // [Back] is the other direction. It runs in a client, because etcd must repeat each
-// write through its API.
+// write through its API: see repeat.go and txn.go for keys, and backleases.go and
+// keepalive.go for leases.
 package migration

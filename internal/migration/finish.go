@@ -1,9 +1,11 @@
 package migration
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -27,6 +29,22 @@ func (r *remote) alarms(ctx context.Context) ([]*pb.AlarmMember, error) {
 	return resp.GetAlarms(), err
 }
 
+func hasMigrationAlarm(alarms []*pb.AlarmMember) bool {
+	return slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.MemberID == etcdsnap.MigrationAlarm })
+}
+
+// errDisarmed ends a switchover, because whoever clears the alarm wants to keep the old cluster.
+var errDisarmed = errors.New("the alarm that stops the writes was cleared during the switch, or could not be raised")
+
+// checkStopped returns errDisarmed unless a migration's alarm stops the cluster's writes.
+func (r *remote) checkStopped(ctx context.Context) error {
+	alarms, err := r.alarms(ctx)
+	if err == nil && !hasMigrationAlarm(alarms) {
+		return errDisarmed
+	}
+	return err
+}
+
 // catchUp reads the current revision of source, and waits until the destination cluster
 // has reached that revision. copied() must return the destination's revision.
 func catchUp(ctx context.Context, source *remote, copied func() int64) error {
@@ -48,30 +66,39 @@ type switchover struct {
 	// the old cluster with the new cluster. last is true once writes to the old cluster have
 	// ended.
 	synchronize func(ctx context.Context, last bool) error
+	stop        func(context.Context) error                   // stops the writes of the old cluster
+	summary     func(context.Context) (record.Summary, error) // of the new cluster
 }
 
 // run waits until writes to the old cluster have ended and the new cluster holds the same
-// data. It returns the old cluster's final revision.
-func (s switchover) run(ctx context.Context) (int64, error) {
+// data. It returns a summary of that data.
+func (s switchover) run(ctx context.Context) (final record.Summary, err error) {
 	// Do the slow work while clients can still write. Each round compares only the keys that
 	// changed during the previous round. Writes are not stopped as long as the new cluster
 	// lags by more than maxLag.
 	for rounds, lag := 0, time.Duration(0); rounds < 2 || lag > maxLag; rounds++ {
-		var err error
 		if lag, err = s.round(ctx, false); err != nil {
-			return 0, err
+			return final, err
 		}
 	}
 	for {
-		before, err := s.endWrites(ctx, s.Quiet)
+		before, err := s.endWrites(ctx)
 		if err != nil {
-			return 0, err
+			return final, err
 		}
 		if _, err := s.round(ctx, true); err != nil {
-			return 0, err
+			return final, err
 		}
-		if after, err := s.endWrites(ctx, 0); err != nil || after == before {
-			return after, err
+		// Users and leases change without a new revision, and users do so despite the alarm.
+		if final, err = s.summary(ctx); err != nil {
+			return final, err
+		}
+		after, err := s.source.summary(ctx)
+		if err == nil && s.StopWrites {
+			err = s.source.checkStopped(ctx)
+		}
+		if err != nil || after.Revision == before && describeChange(final, after) == "" {
+			return final, err
 		}
 	}
 }
@@ -89,16 +116,16 @@ func (s switchover) round(ctx context.Context, last bool) (lag time.Duration, er
 		return 0, err
 	}
 	lag = time.Since(start)
-	s.report("comparing both sides")
+	s.report(comparing)
 	return lag, s.synchronize(ctx, last)
 }
 
 // endWrites returns the old cluster's revision once writes to that cluster have ended.
-// With s.StopWrites, it stops them by raising an alarm. Otherwise it waits for a period
-// without writes; quiet is the length of that period.
-func (s switchover) endWrites(ctx context.Context, quiet time.Duration) (int64, error) {
+// With s.StopWrites, it stops them by raising an alarm. Otherwise it waits for s.Quiet
+// without a write.
+func (s switchover) endWrites(ctx context.Context) (int64, error) {
 	if s.StopWrites {
-		if err := s.source.setAlarm(ctx, pb.AlarmRequest_ACTIVATE); err != nil {
+		if err := s.stop(ctx); err != nil {
 			return 0, fmt.Errorf("stop the writes: %w", err)
 		}
 		return s.source.revision(ctx)
@@ -108,36 +135,71 @@ func (s switchover) endWrites(ctx context.Context, quiet time.Duration) (int64, 
 		if revision != last {
 			last, since = revision, time.Now()
 		}
-		if err != nil || time.Since(since) >= quiet {
+		if err != nil || time.Since(since) >= s.Quiet {
 			return revision, err
 		}
-		s.report(fmt.Sprintf("waiting for %s without a write; stop the clients, or use --stop-writes", quiet))
+		s.report(fmt.Sprintf("waiting for %s without a write; stop the clients, or use --stop-writes", s.Quiet))
 		_ = sleep(ctx, checkInterval) // the next request returns the error
 	}
 }
 
-// finish waits for etcd's last write to be copied, and then lets this cluster accept
-// writes. If etcd and muster turn out to differ, the migration goes back to the phase
-// Following instead.
+// finish waits for etcd's last write to be copied, lets this cluster accept writes, and
+// then observes etcd.
 func (s *session) finish(ctx context.Context) error {
-	if err := catchUp(ctx, s.source, s.copiedRevision); err != nil {
+	if err := s.checkDeadline(ctx); err != nil {
 		return err
 	}
-	if err := s.syncAuth(ctx, true); err != nil {
+	var final record.Summary
+	err := runTogether(ctx, s.measure, s.follow, func(ctx context.Context) (err error) {
+		final, err = switchover{
+			Switch:      s.began.Switch,
+			source:      s.source,
+			copied:      s.copiedRevision,
+			report:      s.report,
+			synchronize: s.synchronize,
+			stop:        s.stopWrites,
+			summary:     func(context.Context) (record.Summary, error) { return s.summary(), nil },
+		}.run(ctx)
+		return err
+	})
+	if errors.Is(err, errDisarmed) {
+		return s.failFinish(ctx, s.began, errDisarmed.Error())
+	}
+	if err = cmp.Or(err, s.checkDeadline(ctx)); err != nil {
 		return err
 	}
-	revision, err := switchover{s.began.Switch, s.source, s.copiedRevision, s.report, s.synchronize}.run(ctx)
-	if errors.Is(err, errDiffers) {
-		return s.failFinish(ctx, s.began, err.Error())
-	}
-	if err != nil {
+	next := record.Control{Phase: record.Finished, Source: s.began.Source, Stopped: s.began.Stopped, Final: final}
+	next.Deadline = time.Now().Add(observeTime).UnixMilli()
+	if err := s.apply(ctx, record.Step{Control: &next, After: s.Store.Migration().Last, Revision: final.Revision}); err != nil {
 		return err
 	}
-	next := record.Control{Phase: record.Finished, Source: s.began.Source, Stopped: s.began.Stopped}
-	if err = s.apply(ctx, record.Step{Control: &next, After: s.Store.Migration().Last, Revision: revision}); err == nil {
-		s.Log.Info("the migration is finished, and the cluster takes writes", "revision", revision)
+	s.Log.Info("the migration is finished, and the cluster takes writes", "revision", final.Revision)
+	s.began = s.Store.Migration()
+	return s.observe(ctx)
+}
+
+// checkDeadline returns nil if the attempt to finish may go on. After the deadline, it waits
+// for [Migrator.lead] to end the attempt, and returns the error of ctx.
+func (s *session) checkDeadline(ctx context.Context) error {
+	if time.Now().After(s.deadline) {
+		<-ctx.Done()
 	}
-	return err
+	return ctx.Err()
+}
+
+// stopWrites raises etcd's alarm, at most once in an attempt to finish. An operator may
+// have cleared the alarm while muster was down, and the next leader must not undo that.
+func (s *session) stopWrites(ctx context.Context) error {
+	if s.Store.Migration().Alarmed {
+		return s.source.checkStopped(ctx)
+	}
+	// This step also proves that no other leader has ended the attempt.
+	if err := cmp.Or(s.apply(ctx, record.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
+		return err
+	}
+	s.Log.Warn("the migration stops etcd's writes; if muster fails before the switch, `etcdctl alarm disarm` resumes them")
+	// Wait for the response, or the request could overtake the one that clears the alarm.
+	return s.source.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
 }
 
 // failFinish records why the migration could not be finished, and sets its phase back to

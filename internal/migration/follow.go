@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	stepBytes  = 1 << 20  // of changes in one step, unless a single change is larger
-	queueBytes = 16 << 20 // of watch events that wait to be proposed
+	stepBytes  = 1 << 20 // of changes in one step, unless a single change is larger
+	queueBytes = 8 << 20 // of watch events that wait to be proposed
 )
 
 func sizeOf(kv *mvccpb.KeyValue) int { return len(kv.Key) + len(kv.Value) + 64 }
@@ -29,25 +29,41 @@ func (s *session) follow(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := s.withSnapshot(ctx, func(f *etcdsnap.File) error { return s.copySnapshot(ctx, f) }); err != nil {
+		if err := s.copyAndVerify(ctx); err != nil {
 			return err
 		}
 	}
 }
 
+// copyAndVerify brings the local store up to date from a new snapshot of etcd, and compares
+// the result with that snapshot.
+func (s *session) copyAndVerify(ctx context.Context) error {
+	s.syncing.Lock()
+	defer s.syncing.Unlock()
+	s.verified.Store(nil)
+	s.compared.equalAt = 0
+	return s.withSnapshot(ctx, func(f *etcdsnap.File) error {
+		if err := s.copySnapshot(ctx, f); err != nil {
+			return err
+		}
+		return s.verify(ctx, f)
+	})
+}
+
 // applyEvents watches all keys in etcd and proposes the events to this cluster. Revisions
 // that arrive while a proposal is in flight are batched into the next proposal.
 func (s *session) applyEvents(ctx context.Context) error {
-	type revision struct {
+	type part struct {
 		changes []*mvccpb.KeyValue
+		last    bool // of its revision
 		size    int64
 	}
-	queue, space := make(chan revision, 8192), semaphore.NewWeighted(queueBytes)
+	queue, space := make(chan part, 8192), semaphore.NewWeighted(queueBytes)
 	group, watchCtx := errgroup.WithContext(ctx)
 	group.Go(func() error {
 		defer close(queue)
-		return s.source.watch(watchCtx, s.revision(), func(changes []*mvccpb.KeyValue) error {
-			r := revision{changes: changes}
+		return s.source.watch(watchCtx, s.revision(), func(changes []*mvccpb.KeyValue, last bool) error {
+			r := part{changes: changes, last: last}
 			for _, kv := range changes {
 				r.size = min(r.size+int64(sizeOf(kv)), queueBytes)
 			}
@@ -64,21 +80,26 @@ func (s *session) applyEvents(ctx context.Context) error {
 	group.Go(func() error {
 		w := s.newWriter()
 		var pending []etcdsnap.Change
-		var size int64
+		var size, complete int64
+		var sub uint32
 		for r := range queue {
-			for i, kv := range r.changes {
-				if c := (etcdsnap.Change{KeyValue: kv, Sub: uint32(i)}); w.last.Less(c.Position()) {
+			for _, kv := range r.changes {
+				if c := (etcdsnap.Change{KeyValue: kv, Sub: sub}); w.last.Less(c.Position()) {
 					pending = append(pending, c)
 				}
+				sub++
+			}
+			if r.last {
+				complete, sub = r.changes[0].ModRevision, 0
 			}
 			if size += r.size; len(queue) > 0 && size < stepBytes/2 {
 				continue
 			}
-			if err := w.write(ctx, pending, r.changes[0].ModRevision); err != nil {
+			if err := w.write(ctx, pending, complete); err != nil {
 				return err
 			}
 			space.Release(size)
-			pending, size = nil, 0
+			pending, size, complete = nil, 0, 0
 		}
 		return nil
 	})

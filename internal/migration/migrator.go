@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -24,7 +23,11 @@ type Node interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 	Status() *cluster.Status
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
+	Require(ctx context.Context, feature cluster.Feature) error
 }
+
+// Feature is the feature that a cluster requires of its members before a migration starts.
+const Feature cluster.Feature = "migration"
 
 // Migrator migrates data from etcd into this member's cluster. Its methods may be called
 // concurrently.
@@ -35,6 +38,10 @@ type Migrator struct {
 
 	mu       sync.Mutex
 	progress Progress
+
+	leading  atomic.Uint64          // the Record.Seq to which progress and verified belong
+	verified atomic.Pointer[remote] // the open connection over which everything was compared, or nil
+	checking sync.Mutex             // held while a request for the status reads from etcd
 }
 
 const (
@@ -45,6 +52,17 @@ const (
 // Run drives any active migration while this member is the leader. It returns when ctx
 // ends.
 func (m *Migrator) Run(ctx context.Context) {
+	var upgrade sync.WaitGroup
+	defer upgrade.Wait()
+	upgrade.Go(func() {
+		// An earlier release starts migrations without the feature. Requiring it fails until
+		// all members are upgraded.
+		for sleep(ctx, time.Second) == nil {
+			if m.Store.Migration().ReadOnly() && m.leads() {
+				_ = m.require(ctx)
+			}
+		}
+	})
 	for sleep(ctx, checkInterval) == nil {
 		if r := m.Store.Migration(); needsSource(r.Control) && m.leads() {
 			m.lead(ctx, r)
@@ -52,10 +70,20 @@ func (m *Migrator) Run(ctx context.Context) {
 	}
 }
 
+// require makes the cluster require [Feature], unless it already does.
+func (m *Migrator) require(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return m.Node.Require(ctx, Feature)
+}
+
+func (m *Migrator) required() bool { return m.Node.Status().Features.Has(Feature) }
+
 // needsSource reports whether c.Phase requires the leader to connect to etcd: to copy
-// data, or to resume etcd's writes after an abort.
+// data, to resume etcd's writes after an abort, or to look for writes after the switch.
 func needsSource(c record.Control) bool {
-	return c.Phase == record.Following || c.Phase == record.Finishing || c.Phase == record.Aborted && c.Stopped
+	return c.Phase == record.Following || c.Phase == record.Finishing ||
+		c.Phase == record.Aborted && c.Stopped || c.Phase == record.Finished && c.Deadline != 0
 }
 
 func (m *Migrator) leads() bool {
@@ -66,37 +94,81 @@ func (m *Migrator) leads() bool {
 // lead runs the phase of the migration that r describes. It returns when the migration's
 // phase or settings ([record.Control]) change, this member loses leadership, or ctx ends.
 func (m *Migrator) lead(ctx context.Context, r *record.Record) {
+	m.leading.Store(r.Seq)
 	defer m.update(func(p *Progress) { *p = Progress{} })
+	// The deadline was set by another clock, so the timeout limits a finish as well.
+	deadline := time.Now().Add(min(time.Until(time.UnixMilli(r.Deadline)), r.Switch.Timeout))
 	var worker sync.WaitGroup
 	defer worker.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	work, cancel := context.WithCancel(ctx)
 	defer cancel()
-	worker.Go(func() { m.retry(ctx, r) })
-	for start := time.Now(); sleep(ctx, checkInterval) == nil && m.leads() && m.Store.Migration().Seq == r.Seq; {
-		if r.Phase == record.Finishing && time.Since(start) > r.Switch.Timeout {
-			p := m.localStatus()
-			_ = m.failFinish(ctx, r, fmt.Sprintf("timed out after %s: %s", r.Switch.Timeout, cmp.Or(p.Problem, p.Activity))) // repeated until it succeeds
+	worker.Go(func() {
+		defer cancel()
+		// Record a difference even if the work was canceled: nobody may be able to find it again.
+		if s, err := m.retry(work, r, deadline); errors.Is(err, errDiffers) {
+			m.update(func(p *Progress) { p.Difference = err.Error() })
+			m.recordDifference(ctx, s.began, err)
+		}
+	})
+	for sleep(work, checkInterval) == nil && m.leads() {
+		// Proposals that fail are repeated in the next iteration.
+		switch now := m.Store.Migration(); {
+		case now.Seq != r.Seq && (r.Phase != record.Finishing || now.Phase != record.Finished || now.Seq != r.Seq+1):
+			return // only the session that makes the switch continues into the next phase
+		case now.Phase == record.Finishing && time.Now().After(deadline):
+			p := m.currentProgress()
+			why := cmp.Or(p.Problem, p.Activity, "the leader has changed or was restarted")
+			_ = m.failFinish(work, r, fmt.Sprintf("timed out after %s: %s", r.Switch.Timeout, why))
+		case now.Phase == record.Finished && time.Now().UnixMilli() > now.Deadline:
+			next := now.Control
+			next.Deadline = 0
+			_ = m.propose(work, now, record.Step{Control: &next})
 		}
 	}
 }
 
-// retry connects to etcd and runs the migration, and starts again with backoff after each
-// error. It returns once the migration's phase or settings have changed since r was read,
-// or ctx ends.
-func (m *Migrator) retry(ctx context.Context, r *record.Record) {
+// recordDifference makes a difference permanent. found is the record under which it was
+// found. recordDifference retries until ctx ends.
+func (m *Migrator) recordDifference(ctx context.Context, found *record.Record, difference error) {
+	for {
+		r := m.Store.Migration()
+		finished := r.Phase == record.Finished
+		// A former leader that has missed the switch mistakes muster's own writes for a difference.
+		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == record.Finished) || finished && !m.required() {
+			return
+		}
+		next := record.Control{Phase: r.Phase, Source: r.Source, Stopped: r.Stopped, Final: r.Final, Failure: difference.Error()}
+		step := record.Step{Control: &next}
+		if !finished {
+			next.Phase, step.Compared = record.Aborted, new(int64)
+		}
+		if m.propose(ctx, r, step) == nil {
+			m.Log.Error("the migration has found a difference; see `muster migrate status`", "err", difference)
+			return
+		}
+		if sleep(ctx, checkInterval) != nil {
+			return
+		}
+	}
+}
+
+// retry runs sessions, with backoff after each error, and returns the last one with its
+// error. It returns once etcd and muster differ, the migration's phase or settings have
+// changed since r was read, or ctx ends.
+func (m *Migrator) retry(ctx context.Context, r *record.Record, deadline time.Time) (*session, error) {
 	delay, logged := checkInterval, ""
 	for attempt := 0; ; attempt++ {
-		start := time.Now()
-		err := m.runSession(ctx, r, attempt)
-		if ctx.Err() != nil || m.Store.Migration().Seq != r.Seq {
-			return
+		start, s := time.Now(), &session{Migrator: m, began: r, deadline: deadline}
+		err := s.run(ctx, attempt)
+		if errors.Is(err, errDiffers) || ctx.Err() != nil || m.Store.Migration().Seq != r.Seq {
+			return s, err
 		}
 		problem := fmt.Sprint(err)
 		m.update(func(p *Progress) { p.Problem, p.Activity, p.Rate = problem, "", 0 })
 		if time.Since(start) > time.Minute {
 			delay, logged = checkInterval, ""
 		}
-		if problem != logged {
+		if problem != logged && r.Phase != record.Finished { // etcd is meant to be stopped after the switch
 			logged = problem
 			m.Log.Warn("the migration is interrupted and will be retried", "err", err)
 		}
@@ -109,32 +181,53 @@ func (m *Migrator) retry(ctx context.Context, r *record.Record) {
 // etcd.
 type session struct {
 	*Migrator
-	began  *record.Record // the record when the work began
-	source *remote
+	began    *record.Record // the record when the work on the current phase began
+	deadline time.Time      // of the phase Finishing
+	source   *remote
+
+	syncing  sync.Mutex // held while a snapshot or polled state is copied; guards compared
+	compared comparison
 }
 
-func (m *Migrator) runSession(ctx context.Context, r *record.Record, attempt int) error {
-	source, err := connect(ctx, r.Source, attempt)
-	if err != nil {
+// run connects to etcd and does the work of the migration's phase.
+func (s *session) run(ctx context.Context, attempt int) (err error) {
+	r := s.began
+	if s.source, err = connect(ctx, r.Source, attempt); err != nil {
 		return err
 	}
-	defer source.close()
-	if now, err := m.latest(ctx); err != nil || now.Seq != r.Seq {
+	defer s.source.close()
+	defer s.verified.Store(nil)
+	if now, err := s.latest(ctx); err != nil || now.Seq != r.Seq {
 		return err
 	}
-	s := &session{m, r, source}
-	if r.Stopped && r.Phase != record.Finishing {
+	s.compared = comparison{muster: s.Store, etcd: s.source, revision: s.revision}
+	switch {
+	case r.Phase == record.Finishing:
+		return s.finish(ctx)
+	case r.Phase == record.Finished:
+		return s.observe(ctx)
+	case r.Stopped:
 		return s.resumeWrites(ctx)
 	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return s.measure(ctx) })
-	group.Go(func() error { return s.follow(ctx) })
-	if r.Phase == record.Finishing {
-		group.Go(func() error { return s.finish(ctx) })
-	} else {
-		group.Go(func() error { return s.poll(ctx) })
+	return runTogether(ctx, s.poll, s.measure, s.follow)
+}
+
+// runTogether runs the functions concurrently until one returns, and cancels the others.
+// It returns the first result, unless another function has found a difference.
+func runTogether(ctx context.Context, functions ...func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	results := make(chan error)
+	for _, f := range functions {
+		go func() { results <- f(ctx) }()
 	}
-	return group.Wait()
+	first := <-results
+	cancel()
+	for range functions[1:] {
+		if err := <-results; errors.Is(err, errDiffers) && !errors.Is(first, errDiffers) {
+			first = err
+		}
+	}
+	return first
 }
 
 // latest returns the migration's replicated state, by a linearizable read.

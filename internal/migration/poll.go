@@ -4,22 +4,20 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/migration/record"
 	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
 // poll periodically copies etcd's leases, users, roles and compactions, and compares
-// etcd's keys with muster's, until an error occurs. To limit the load on etcd, each pause
-// lasts at least three times as long as the round before.
+// etcd's keys with muster's, until an error occurs.
 func (s *session) poll(ctx context.Context) error {
 	for {
 		if err := catchUp(ctx, s.source, s.copiedRevision); err != nil {
@@ -27,13 +25,19 @@ func (s *session) poll(ctx context.Context) error {
 		}
 		s.report("")
 		start := time.Now()
-		if err := s.synchronize(ctx, false); err != nil && !errors.Is(err, errDiffers) && !errors.Is(err, rpctypes.ErrGRPCCompacted) {
+		if err := s.synchronize(ctx, false); err != nil && !errors.Is(err, rpctypes.ErrGRPCCompacted) {
 			return err
 		}
-		if err := sleep(ctx, max(time.Second, 3*time.Since(start))); err != nil {
+		if err := pause(ctx, start); err != nil {
 			return err
 		}
 	}
+}
+
+// pause waits after a round of polling that began at start. To limit the load on etcd, it
+// waits three times as long as the round took, within bounds.
+func pause(ctx context.Context, start time.Time) error {
+	return sleep(ctx, min(max(time.Second, 3*time.Since(start)), 30*time.Second))
 }
 
 // copiedRevision returns the revision of the local store, or 0 until the first snapshot
@@ -49,7 +53,14 @@ func (s *session) copiedRevision() int64 {
 // etcd's keys with muster's. If last is true, it also refreshes the remaining time of
 // leases that were copied earlier.
 func (s *session) synchronize(ctx context.Context, last bool) error {
-	if err := s.syncAuth(ctx, false); err != nil {
+	s.syncing.Lock()
+	defer s.syncing.Unlock()
+	if s.compared.equalAt == 0 { // before a compaction can remove the evidence of a difference
+		if err := s.withSnapshot(ctx, func(f *etcdsnap.File) error { return s.verify(ctx, f) }); err != nil {
+			return err
+		}
+	}
+	if err := s.syncAuth(ctx, last); err != nil {
 		return err
 	}
 	if err := s.syncCompaction(ctx); err != nil {
@@ -64,29 +75,22 @@ func (s *session) synchronize(ctx context.Context, last bool) error {
 // compare compares etcd's keys with muster's, and records the result for the migration's
 // status.
 func (s *session) compare(ctx context.Context) error {
-	before := s.Store.Migration().Compared
-	c := comparison{muster: s.Store, etcd: s.source, revision: s.revision, equalAt: before}
-	err := c.advance(ctx)
-	if errors.Is(err, errDiffers) {
-		s.update(func(p *Progress) { p.Difference = err.Error() })
+	err := s.compared.advance(ctx)
+	if err == nil && s.compared.equalAt != s.Store.Migration().Compared {
+		err = s.apply(ctx, record.Step{Compared: &s.compared.equalAt})
 	}
-	if err != nil || c.equalAt == before {
-		return err
+	if err == nil {
+		s.verified.Store(s.source)
 	}
-	s.update(func(p *Progress) { p.Difference = "" })
-	return s.apply(ctx, record.Step{Compared: &c.equalAt})
+	return err
 }
 
 // syncAuth copies etcd's users and roles if they have changed. It downloads a whole
 // snapshot, because no other request returns password hashes. etcd 3.4 does not report
 // such changes; with that version, syncAuth copies only if ifUnknown is true.
 func (s *session) syncAuth(ctx context.Context, ifUnknown bool) error {
-	theirs, err := pb.NewAuthClient(s.source.conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
-	ours := s.Store.Auth()
-	changed := theirs.GetEnabled() != ours.Enabled() || max(theirs.GetAuthRevision(), 1) != ours.Revision()
-	if status.Code(err) == codes.Unimplemented {
-		changed, err = ifUnknown, nil
-	}
+	theirs, err := s.source.users(ctx)
+	changed := usersDiffer(theirs, s.users()) || theirs.Revision == 0 && ifUnknown
 	if err != nil || !changed {
 		return err
 	}
@@ -117,8 +121,10 @@ func (s *session) syncCompaction(ctx context.Context) error {
 }
 
 // syncLeases adds and removes local leases to match those in etcd. If all is true, it
-// also updates the remaining time of the leases that the store already has.
+// also updates the leases that the store already has. Otherwise it checks a random sample
+// of those, because a client may have granted the same ID again with another TTL.
 func (s *session) syncLeases(ctx context.Context, all bool) error {
+	const sample = 100
 	ours := s.Store.Leases()
 	wanted, err := s.source.leases(ctx)
 	if err != nil {
@@ -128,7 +134,7 @@ func (s *session) syncLeases(ctx context.Context, all bool) error {
 	for _, l := range ours {
 		if !wanted[l.ID] {
 			revoked = append(revoked, l.ID)
-		} else if !all {
+		} else if !all && rand.IntN(len(ours)) >= sample {
 			delete(wanted, l.ID)
 		}
 	}
@@ -152,7 +158,11 @@ func (s *session) syncLeases(ctx context.Context, all bool) error {
 			revoked = append(revoked, l.ID)
 		}
 	}
-	return s.applyLeases(ctx, slices.DeleteFunc(leases, func(l etcdsnap.Lease) bool { return l.TTL == 0 }), revoked)
+	leases = slices.DeleteFunc(leases, func(l etcdsnap.Lease) bool {
+		stored, _ := s.Store.Lease(l.ID)
+		return l.TTL == 0 || !all && l.TTL == stored.TTL
+	})
+	return s.applyLeases(ctx, leases, revoked)
 }
 
 func (s *session) applyLeases(ctx context.Context, leases []etcdsnap.Lease, revoked []int64) error {

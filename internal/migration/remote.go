@@ -8,16 +8,16 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
@@ -43,6 +43,9 @@ type remote struct {
 	pb.LeaseClient
 	conn    *grpc.ClientConn
 	cluster record.Cluster
+	addr    string
+	tls     *tls.Config // nil without TLS
+	dialed  atomic.Bool
 
 	mu    sync.Mutex // held during a login
 	token string
@@ -68,15 +71,15 @@ func connect(ctx context.Context, c record.Cluster, first int) (*remote, error) 
 func connectTo(ctx context.Context, c record.Cluster, endpoint string) (*remote, error) {
 	security := insecure.NewCredentials()
 	addr, secure := strings.CutPrefix(endpoint, "https://")
+	r := &remote{cluster: c, addr: addr}
 	if secure {
 		config, err := tlsConfig(c.Credentials)
 		if err != nil {
 			return nil, err
 		}
-		security = credentials.NewTLS(config)
+		r.tls, security = config, credentials.NewTLS(config)
 	}
-	r := &remote{cluster: c}
-	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithNoProxy(), grpc.WithTransportCredentials(security),
+	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithContextDialer(r.dial), grpc.WithTransportCredentials(security),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithUnaryInterceptor(r.interceptUnary), grpc.WithStreamInterceptor(r.interceptStream))
 	if err != nil {
@@ -98,6 +101,15 @@ func connectTo(ctx context.Context, c record.Cluster, endpoint string) (*remote,
 	}
 	r.cluster.ID = resp.GetHeader().GetClusterId()
 	return r, nil
+}
+
+// dial connects only once. gRPC would otherwise reconnect unnoticed, perhaps to a member
+// that was restored from a backup since its data was compared.
+func (r *remote) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if r.dialed.Swap(true) {
+		return nil, fmt.Errorf("the connection to %s was lost", addr)
+	}
+	return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 }
 
 var errNeedsRoot = errors.New("that cluster requires authentication; use --user to name a user with the role root")
@@ -222,55 +234,6 @@ func (r *remote) RangeStream(ctx context.Context, req *pb.RangeRequest, _ int, s
 		return nil
 	}
 	return err
-}
-
-// errHistoryLost means that a watch can't deliver the next revision.
-var errHistoryLost = errors.New("the next revision is compacted or too large for a watch")
-
-// watch watches all keys, starting at revision after+1, until an error occurs. It calls
-// receive once per revision, in order, with all changes of that revision.
-func (r *remote) watch(ctx context.Context, after int64, receive func([]*mvccpb.KeyValue) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := pb.NewWatchClient(r.conn).Watch(ctx)
-	if err != nil {
-		return err
-	}
-	// Start one revision early: etcd before 3.5.16 omits the deletes of the revision at
-	// which it has compacted. Don't ask for fragments: etcd needs quadratic time to make them.
-	create := &pb.WatchCreateRequest{Key: allKeys, RangeEnd: allKeys, StartRevision: after}
-	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv returns the error
-	var changes []*mvccpb.KeyValue
-	for {
-		resp, err := stream.Recv()
-		switch {
-		case resp.GetCompactRevision() != 0, status.Code(err) == codes.ResourceExhausted:
-			return errHistoryLost
-		case err != nil:
-			return err
-		case resp.Canceled:
-			return fmt.Errorf("the watch was canceled: %s", resp.CancelReason)
-		}
-		for _, e := range resp.Events {
-			if e.GetKv().GetModRevision() > after {
-				changes = append(changes, e.Kv)
-			}
-		}
-		for len(changes) > 0 && !resp.Fragment { // muster sends fragments of large revisions
-			after++
-			n := 0
-			for n < len(changes) && changes[n].ModRevision == after {
-				n++
-			}
-			if n == 0 {
-				return errHistoryLost
-			}
-			if err := receive(changes[:n:n]); err != nil {
-				return err
-			}
-			changes = changes[n:]
-		}
-	}
 }
 
 // sleep waits for d, or returns the error of ctx.

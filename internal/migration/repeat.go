@@ -2,7 +2,6 @@ package migration
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,23 +12,31 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/musterhq/muster/kv"
 )
+
+// replay repeats muster's revisions in etcd until an error occurs.
+func (b *back) replay(ctx context.Context) error {
+	var changes []*mvccpb.KeyValue
+	return b.muster.watch(ctx, b.copied.Load(), func(part []*mvccpb.KeyValue, last bool) (err error) {
+		if changes = append(changes, part...); last {
+			changes, err = nil, b.repeat(ctx, changes)
+		}
+		return err
+	})
+}
 
 // repeat replays the changes of one muster revision in etcd, and checks that etcd assigns
 // them the same revision number.
 func (b *back) repeat(ctx context.Context, changes []*mvccpb.KeyValue) error {
-	revision := changes[0].ModRevision
-	header, err := b.repeatRevoke(ctx, changes)
-	if header == nil && err == nil {
-		header, err = b.repeatTxn(ctx, changes)
-	}
-	switch {
-	case errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
+	b.replaying.Lock()
+	defer b.replaying.Unlock()
+	if err := b.prepareLeases(ctx, changes); err != nil {
 		return err
-	case status.Code(err) == codes.InvalidArgument, status.Code(err) == codes.ResourceExhausted:
-		return fmt.Errorf("%w in revision %d: %s", errCannotRepeat, revision, status.Convert(err).Message())
+	}
+	revision := changes[0].ModRevision
+	switch header, err := b.write(ctx, changes); {
+	case breaksRules(err):
+		return fmt.Errorf("revision %d: %s: %w", revision, status.Convert(err).Message(), errLimits)
 	case err != nil:
 		return err
 	case header.GetRevision() != revision:
@@ -39,11 +46,76 @@ func (b *back) repeat(ctx context.Context, changes []*mvccpb.KeyValue) error {
 	return nil
 }
 
+// tooLarge reports whether etcd, or its gRPC server, has refused a request for its size.
+func tooLarge(err error) bool {
+	return errors.Is(err, rpctypes.ErrGRPCRequestTooLarge) || status.Code(err) == codes.ResourceExhausted &&
+		!errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) && !errors.Is(err, rpctypes.ErrGRPCNoSpace)
+}
+
+// breaksRules reports whether etcd has refused a request for its size or shape. Such a
+// request has changed nothing.
+func breaksRules(err error) bool {
+	return tooLarge(err) || errors.Is(err, rpctypes.ErrGRPCTooManyOps) || errors.Is(err, rpctypes.ErrGRPCDuplicateKey)
+}
+
+// write makes the changes in etcd with a single request. etcd does not report its limits, so
+// write tries ever shorter requests until one is accepted.
+func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
+	// The request of an earlier attempt may still be in flight. The guard lets only one succeed.
+	var guard []*pb.Compare
+	size := 0
+	for _, c := range changes {
+		if size += sizeOf(c); c.Version > 0 && (guard == nil || len(c.Key) < len(guard[0].Key)) {
+			revision := &pb.Compare_ModRevision{ModRevision: c.ModRevision}
+			guard = []*pb.Compare{{Key: c.Key, Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: revision}}
+		}
+	}
+	if size <= stepBytes {
+		if header, err := b.commit(ctx, guard, plainOps(changes)); !breaksRules(err) {
+			return header, err
+		}
+	}
+	if header, err := b.repeatRevoke(ctx, changes); header != nil || err != nil {
+		return header, err
+	}
+	ops, err := shortOps(ctx, b.etcd.KVClient, changes)
+	if err != nil {
+		return nil, err
+	}
+	if header, err := b.commit(ctx, guard, ops); !tooLarge(err) {
+		return header, err
+	}
+	// There is no room for the guard. A request that is applied twice shows in etcd's revision.
+	switch put := ops[0].GetRequestPut(); {
+	case len(ops) > 1:
+		return b.commit(ctx, nil, ops)
+	case put != nil:
+		resp, err := b.etcd.Put(ctx, put)
+		return resp.GetHeader(), err
+	}
+	resp, err := b.etcd.DeleteRange(ctx, ops[0].GetRequestDeleteRange())
+	return resp.GetHeader(), err
+}
+
+// commit executes ops in etcd, in the first arrangement that etcd accepts.
+func (b *back) commit(ctx context.Context, guard []*pb.Compare, ops []*pb.RequestOp) (_ *pb.ResponseHeader, err error) {
+	var resp *pb.TxnResponse
+	for nested := range nestings(ops) {
+		if resp, err = b.etcd.Txn(ctx, &pb.TxnRequest{Compare: guard, Success: nested}); !breaksRules(err) || tooLarge(err) {
+			break
+		}
+	}
+	if err == nil && !resp.Succeeded { // the next attempt finds out whether it is the same change
+		err = errors.New("etcd already has the next revision")
+	}
+	return resp.GetHeader(), err
+}
+
 // repeatRevoke copies a revision to etcd by revoking a lease there, and returns the response
-// header. It does so only if the revision is too large for a transaction and deletes
-// exactly the keys of one lease. Otherwise it returns nil, nil.
+// header. It does so only if the revision deletes exactly the keys of one lease. Otherwise it
+// returns nil, nil.
 func (b *back) repeatRevoke(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
-	if len(changes) <= kv.MaxTxnOps || sortedDeletes(changes) < len(changes) {
+	if sortedDeletes(changes) < len(changes) {
 		return nil, nil
 	}
 	first, err := b.etcd.Range(ctx, &pb.RangeRequest{Key: changes[0].Key})
@@ -58,84 +130,7 @@ func (b *back) repeatRevoke(ctx context.Context, changes []*mvccpb.KeyValue) (*p
 	if !slices.EqualFunc(lease.Keys, changes, func(key []byte, c *mvccpb.KeyValue) bool { return bytes.Equal(key, c.Key) }) {
 		return nil, nil
 	}
+	delete(b.leaseCopiedAt, lease.ID)
 	resp, err := b.etcd.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease.ID})
 	return resp.GetHeader(), err
-}
-
-func (b *back) repeatTxn(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.ResponseHeader, error) {
-	txn := &pb.TxnRequest{}
-	var leases []int64
-	for rest := changes; len(rest) > 0; {
-		c, n := rest[0], 1
-		if c.Version > 0 {
-			put := &pb.PutRequest{Key: c.Key, Value: c.Value, Lease: c.Lease}
-			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
-			// The request of an earlier attempt may still be in flight. Only one may succeed.
-			txn.Compare = []*pb.Compare{{Key: c.Key, Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: c.ModRevision}}}
-			if c.Lease != 0 && !slices.Contains(leases, c.Lease) {
-				leases = append(leases, c.Lease)
-			}
-		} else {
-			del := &pb.DeleteRangeRequest{Key: c.Key}
-			if len(changes) > kv.MaxTxnOps {
-				var err error
-				if n, err = b.adjacent(ctx, rest[:sortedDeletes(rest)]); err != nil {
-					return nil, err
-				}
-				del.RangeEnd = keyAfter(rest[n-1].Key)
-			}
-			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: del}})
-		}
-		rest = rest[n:]
-	}
-	resp, err := b.etcd.Txn(ctx, txn)
-	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
-		for _, id := range leases {
-			if err := b.grant(ctx, id); err != nil {
-				return nil, err
-			}
-		}
-		resp, err = b.etcd.Txn(ctx, txn)
-	}
-	return resp.GetHeader(), err
-}
-
-// sortedDeletes returns the length of the longest prefix of changes that consists of
-// deletes in ascending key order.
-func sortedDeletes(changes []*mvccpb.KeyValue) (n int) {
-	for n < len(changes) && changes[n].Version == 0 && (n == 0 || bytes.Compare(changes[n-1].Key, changes[n].Key) < 0) {
-		n++
-	}
-	return n
-}
-
-// adjacent returns the largest n such that one range delete in etcd can remove keys[:n]
-// without removing any other key. keys must be sorted.
-func (b *back) adjacent(ctx context.Context, keys []*mvccpb.KeyValue) (int, error) {
-	low, high := 1, len(keys)
-	for n := high; low < high; n = (low + high + 1) / 2 {
-		resp, err := b.etcd.Range(ctx, &pb.RangeRequest{Key: keys[0].Key, RangeEnd: keyAfter(keys[n-1].Key), CountOnly: true})
-		if err != nil {
-			return 0, err
-		}
-		if resp.Count == int64(n) {
-			low = n
-		} else {
-			high = n - 1
-		}
-	}
-	return low, nil
-}
-
-// grant creates a lease in etcd with the ID and TTL that it has in muster. If muster has
-// already revoked the lease, grant uses an arbitrary TTL.
-func (b *back) grant(ctx context.Context, id int64) error {
-	lease, err := b.muster.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
-	if err == nil {
-		_, err = b.etcd.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: cmp.Or(lease.GrantedTTL, 60)})
-	}
-	if errors.Is(err, rpctypes.ErrGRPCLeaseExist) {
-		return nil
-	}
-	return err
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -13,8 +14,10 @@ import (
 
 // A [Status] may report these phases in addition to the stored phases of package record.
 const (
-	None    record.Phase = "none"
-	Copying record.Phase = "copying" // Following, before the first snapshot is complete
+	None      record.Phase = "none"
+	Copying   record.Phase = "copying"    // Following, before the first snapshot is complete
+	MovedBack record.Phase = "moved_back" // Finished, and then Back has succeeded
+	Stopped   record.Phase = "stopped"    // a migration to another cluster has stopped this cluster's writes
 )
 
 // Status is the response to GET /v1/migration. It contains no keys and no credentials.
@@ -24,13 +27,18 @@ type Status struct {
 	Revision int64        `json:"revision"`
 	Behind   int64        `json:"behind"` // number of revisions, if SourceRevision is known
 
-	// Agrees reports that etcd and muster had the same keys at the revision in the field
-	// Compared, and that no difference was found since.
+	// Agrees reports that etcd and muster had the same data at the revision in the field
+	// Compared, and that etcd has just responded on the connection over which they were
+	// compared. After the switch, it also requires that neither side has changed.
 	Agrees   bool  `json:"agrees"`
 	Compared int64 `json:"compared_revision"`
 
-	Stopped bool   `json:"source_writes_stopped"` // the migration stops, or has stopped, the source's writes
-	Failure string `json:"finish_failure,omitempty"`
+	Stopped  bool      `json:"source_writes_stopped"` // the migration stops, or has stopped, the source's writes
+	Failure  string    `json:"finish_failure,omitempty"`
+	Deadline time.Time `json:"finish_deadline,omitzero"`
+
+	ReadOnly bool `json:"read_only"`                      // a migration makes this cluster refuse writes
+	Changed  bool `json:"changed_since_switch,omitempty"` // this cluster has taken writes since the switch
 	Progress
 }
 
@@ -40,7 +48,9 @@ type Progress struct {
 	Rate           int64  `json:"revisions_per_second"`
 	Activity       string `json:"activity,omitempty"`
 	Difference     string `json:"difference,omitempty"`
-	Problem        string `json:"problem,omitempty"` // the last error, until a retry makes progress
+	Problem        string `json:"problem,omitempty"`      // the last error, until a retry makes progress
+	Verified       bool   `json:"verified,omitempty"`     // everything was compared over the current connection to etcd
+	Alarm          *bool  `json:"source_alarm,omitempty"` // whether etcd has the migration's alarm now; nil: not known
 }
 
 // RequestType is the one-byte request by which a member asks another member for its
@@ -49,47 +59,143 @@ const RequestType = 'm'
 
 // Respond returns this member's migration [Status] as JSON, in response to another
 // member's [RequestType] request.
-func (m *Migrator) Respond() ([]byte, error) { return json.Marshal(m.localStatus()) }
+func (m *Migrator) Respond(ctx context.Context) ([]byte, error) {
+	r, err := m.latest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(m.statusWith(r, m.check(ctx, r)))
+}
 
-// Status returns the status as the leader knows it.
+// Status returns the status, for which the leader checks etcd's current state.
 func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	r, err := m.latest(ctx)
-	st := m.localStatus()
-	if err != nil || !needsSource(r.Control) || m.leads() {
-		return st, err
+	if err != nil || !involvesSource(r) {
+		return m.statusWith(r, Progress{}), err
+	}
+	if m.leads() {
+		return m.statusWith(r, m.check(ctx, r)), nil
 	}
 	response, err := m.Node.Ask(ctx, m.Node.Status().Leader, []byte{RequestType})
 	if err != nil {
-		return st, fmt.Errorf("%w: the leader does not respond: %s", muster.ErrNotLeader, err.Error())
+		return Status{}, fmt.Errorf("%w: the leader does not respond: %s", muster.ErrNotLeader, err.Error())
 	}
 	var leaders Status
 	err = json.Unmarshal(response, &leaders)
-	return m.statusWith(leaders.Progress), err // the leader may have applied less than this member
+	// A leader of an earlier release does not set Verified, and does not check after the switch.
+	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == record.Following
+	return m.statusWith(r, leaders.Progress), err
 }
 
-func (m *Migrator) localStatus() Status {
+// involvesSource reports whether the status depends on etcd's current state.
+func involvesSource(r *record.Record) bool {
+	return needsSource(r.Control) || r.Phase == record.Finished && r.Returned == 0
+}
+
+// check returns the leader's progress, updated with what etcd reports now.
+func (m *Migrator) check(ctx context.Context, r *record.Record) Progress {
+	if !involvesSource(r) {
+		return Progress{}
+	}
+	timeout := connectTimeout
+	if deadline, ok := ctx.Deadline(); ok { // leave time to report that etcd does not respond
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	m.checking.Lock() // anybody may ask for the status, so limit the load on etcd
+	defer m.checking.Unlock()
+	if r.Phase == record.Finished {
+		return m.checkFinished(ctx, r)
+	}
+	if m.leading.Load() != r.Seq { // the work on an earlier phase is still ending
+		return Progress{}
+	}
+	p, etcd := m.currentProgress(), m.verified.Load()
+	if etcd == nil {
+		return p
+	}
+	revision, revisionErr := etcd.revision(ctx)
+	users, usersErr := etcd.users(ctx)
+	if err := cmp.Or(revisionErr, usersErr, p.readAlarm(ctx, etcd)); err != nil {
+		return Progress{Problem: "can't read from etcd: " + err.Error()}
+	}
+	p.SourceRevision, p.Verified = revision, !usersDiffer(users, m.users())
+	return p
+}
+
+// checkFinished checks whether etcd has changed since the switch.
+func (m *Migrator) checkFinished(ctx context.Context, r *record.Record) (p Progress) {
+	etcd := m.verified.Load()
+	var err error
+	if p.Verified = etcd != nil && p.readAlarm(ctx, etcd) == nil; !p.Verified {
+		if etcd, err = connect(ctx, r.Source, 0); err != nil {
+			return Progress{Problem: err.Error()}
+		}
+		defer etcd.close()
+		err = p.readAlarm(ctx, etcd)
+	}
+	if err == nil {
+		p.SourceRevision, err = checkUnchanged(ctx, etcd, r)
+	}
+	switch {
+	case errors.Is(err, errDiffers):
+		p.Difference = err.Error()
+		m.recordDifference(ctx, r, err)
+	case err != nil:
+		return Progress{Problem: "can't read from etcd: " + err.Error()}
+	case !p.Verified && needsSource(r.Control):
+		p.Activity = comparing // see session.observe
+	}
+	return p
+}
+
+func (p *Progress) readAlarm(ctx context.Context, etcd *remote) error {
+	alarms, err := etcd.alarms(ctx)
+	if err == nil {
+		p.Alarm = new(hasMigrationAlarm(alarms))
+	}
+	return err
+}
+
+func (m *Migrator) currentProgress() Progress {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.statusWith(m.progress)
+	return m.progress
 }
 
-func (m *Migrator) statusWith(p Progress) Status {
-	r := m.Store.Migration()
+func (m *Migrator) statusWith(r *record.Record, p Progress) Status {
 	st := Status{
-		Phase: cmp.Or(r.Phase, None), From: r.Source.Endpoints, Revision: m.revision(),
-		Compared: r.Compared, Stopped: r.Stopped, Failure: r.Failure,
+		Phase:    cmp.Or(r.Phase, None),
+		From:     r.Source.Endpoints,
+		Revision: m.revision(),
+		Compared: r.Compared,
+		Stopped:  r.Stopped,
+		ReadOnly: r.ReadOnly() || hasMigrationAlarm(m.Store.Alarms()),
+		Progress: p,
 	}
-	if r.Phase == record.Following && !r.Copied {
+	st.Difference = cmp.Or(r.Difference(), p.Difference)
+	if r.Difference() == "" {
+		st.Failure = r.Failure
+	}
+	switch {
+	case r.Returned != 0:
+		st.Phase, st.Compared, st.Changed = MovedBack, r.Returned, st.Revision != r.Returned
+	case st.ReadOnly && !r.ReadOnly():
+		return Status{Phase: Stopped, Revision: st.Revision, ReadOnly: true}
+	case r.Phase == record.Following && !r.Copied:
 		st.Phase = Copying
+	case r.Phase == record.Finishing && r.Deadline != 0:
+		st.Deadline = time.UnixMilli(r.Deadline)
+	case r.Phase == record.Finished:
+		st.Changed = changeSinceSwitch(r, m.summary()) != ""
+		st.Stopped = *cmp.Or(p.Alarm, new(r.Stopped && st.Difference == ""))
 	}
-	if needsSource(r.Control) {
-		st.Progress = p
-	}
-	if st.SourceRevision > 0 {
-		st.SourceRevision = max(st.SourceRevision, st.Revision) // it is read only from time to time
+	if st.SourceRevision > 0 && r.ReadOnly() {
+		st.SourceRevision = max(st.SourceRevision, st.Revision) // it was read earlier
 		st.Behind = st.SourceRevision - st.Revision
 	}
-	st.Agrees = st.Compared > 0 && st.Difference == ""
+	st.Agrees = p.Verified && st.Compared > 0 && st.Difference == "" && !st.Changed && r.Phase != record.Aborted
 	return st
 }
 
@@ -115,13 +221,13 @@ func (s *session) measure(ctx context.Context) error {
 	}
 	var samples []sample // of the last two seconds
 	for {
-		ours := s.revision()
+		ours := max(s.revision(), s.Store.Migration().Last.Revision)
 		theirs, err := s.source.revision(ctx)
 		if err != nil {
 			return err
 		}
 		if theirs < ours {
-			return fmt.Errorf("%w: etcd went back to revision %d, and muster has revision %d; start again with a new cluster", errDiffers, theirs, ours)
+			return fmt.Errorf("%w: etcd went back to revision %d, and muster has revision %d", errDiffers, theirs, ours)
 		}
 		now := sample{time.Now(), s.Store.Migration().Last.Revision}
 		samples = append(samples[max(0, len(samples)-10):], now)

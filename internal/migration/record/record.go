@@ -2,7 +2,8 @@
 // commands (steps) that change this state. Package migration proposes the steps, and
 // package kv applies them.
 //
-// Records and steps are stored as JSON: never rename a field.
+// Records and steps are stored as JSON: never rename a field. A member drops the fields
+// that it does not know, so a new field needs a required feature of the cluster.
 package record
 
 import (
@@ -55,7 +56,39 @@ type Control struct {
 	Source  Cluster `json:"source"`
 	Switch  Switch  `json:"switch"`            // options of the phase Finishing
 	Stopped bool    `json:"stopped,omitempty"` // the migration may have stopped the writes of the source
-	Failure string  `json:"failure,omitempty"` // why the last attempt to finish failed
+	Failure string  `json:"failure,omitempty"` // why the last attempt to finish failed; see also Difference
+
+	// The following fields may be set only if the cluster requires the feature "migration".
+
+	// Deadline is the time, in Unix milliseconds, at which the phase Finishing lapses. In the
+	// phase Finished, it is when the leader stops checking etcd; 0: it has stopped.
+	Deadline int64   `json:"deadline,omitempty"`
+	Alarmed  bool    `json:"alarmed,omitempty"`  // this attempt to finish has begun to raise etcd's alarm
+	Final    Summary `json:"final,omitzero"`     // of both sides at the switch
+	Returned int64   `json:"returned,omitempty"` // revision at which the data was moved back to etcd
+}
+
+// Difference returns how etcd and muster were found to differ, or "". A difference aborts
+// an unfinished migration for good. It is stored in Failure, so that it can be recorded
+// during an upgrade, and so that a leader of an earlier release stops following too.
+func (c Control) Difference() string {
+	if c.Phase == Aborted || c.Phase == Finished {
+		return c.Failure
+	}
+	return ""
+}
+
+// Summary is a cheap description of a cluster's data that changes when the data does.
+type Summary struct {
+	Revision int64  `json:"revision"`
+	Users    Users  `json:"users"`
+	Leases   uint64 `json:"leases"` // a hash of their IDs
+}
+
+// Users identifies a version of a cluster's users and roles.
+type Users struct {
+	Enabled  bool   `json:"enabled"`
+	Revision uint64 `json:"revision"` // 0: not known
 }
 
 // Cluster says how to connect to a cluster that speaks the etcd API.
@@ -102,6 +135,7 @@ type Step struct {
 	Revoked   []int64          `json:"revoked,omitempty"` // leases to remove; Changes delete their keys
 	Auth      *etcdsnap.Auth   `json:"auth,omitempty"`
 	Compared  *int64           `json:"compared,omitempty"`
+	Alarmed   bool             `json:"alarmed,omitempty"` // sets Control.Alarmed without a change of Seq
 }
 
 // Append appends the encoded step to dst: its JSON, and then the sub-revision and the

@@ -22,6 +22,8 @@ import (
 
 var etcdDir = flag.String("etcd", "", "directory with etcd and etcdutl of another release; tests that need a missing etcdutl are skipped")
 
+var musterProgram = flag.String("muster", "", "another build of muster to test or measure")
+
 const login = "--user=root:secret"
 
 func etcdKind() system.Kind {
@@ -85,6 +87,9 @@ type cluster struct {
 }
 
 func start(t *testing.T, kind system.Kind, n int) cluster {
+	if kind.Name == system.Muster.Name {
+		kind = kind.Program(*musterProgram)
+	}
 	c := cluster{system.Start(t, kind, n), t}
 	t.Cleanup(func() {
 		for _, m := range c.Members {
@@ -138,20 +143,31 @@ func (c cluster) killLeader() {
 	must(c.t, old.WaitReady())
 }
 
-// restore replaces the data of a cluster of one member by a snapshot.
+// restore replaces the data of the cluster by a snapshot. A muster must have one member.
 func (c cluster) restore(file string, flags ...string) {
 	c.t.Helper()
-	m := c.Members[0]
-	m.Kill()
-	must(c.t, os.RemoveAll(m.Dir))
-	args := append([]string{"snapshot", "restore", file, "--data-dir=" + m.Dir, "--name=" + m.Name}, flags...)
-	if c.Kind.Name == system.Muster.Name {
-		run(c.t, m.Binary(), args[1:]...)
-	} else {
-		run(c.t, etcdutl(c.t), append(args, "--initial-cluster="+m.Name+"=http://"+m.Peer, "--initial-advertise-peer-urls=http://"+m.Peer)...)
+	c.restoreStopped(file, flags...)
+	c.restart()
+}
+
+// restoreStopped is like restore, but leaves the members stopped.
+func (c cluster) restoreStopped(file string, flags ...string) {
+	c.t.Helper()
+	c.kill()
+	var peers []string
+	for _, m := range c.Members {
+		peers = append(peers, m.Name+"=http://"+m.Peer)
 	}
-	must(c.t, m.Start())
-	must(c.t, m.WaitReady())
+	for _, m := range c.Members {
+		must(c.t, os.RemoveAll(m.Dir))
+		args := append([]string{"snapshot", "restore", file, "--data-dir=" + m.Dir, "--name=" + m.Name}, flags...)
+		if c.Kind.Name == system.Muster.Name {
+			run(c.t, m.Binary(), args[1:]...)
+			continue
+		}
+		args = append(args, "--initial-cluster="+strings.Join(peers, ","), "--initial-advertise-peer-urls=http://"+m.Peer)
+		run(c.t, etcdutl(c.t), args...)
+	}
 }
 
 // fill uses every feature of the store, and enables authentication. It returns the compacted

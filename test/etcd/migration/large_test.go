@@ -89,6 +89,24 @@ func TestLargeMove(t *testing.T) {
 	muster.expectKeys(keys)
 }
 
+// etcd sends up to 1,000 revisions that muster has missed in one message.
+func TestLargeBacklog(t *testing.T) {
+	if *megabytes == 0 {
+		t.Skip("needs -megabytes")
+	}
+	etcd, muster := start(t, etcdKind(), 1), start(t, system.Muster, 1)
+	muster.follow(etcd)
+	muster.kill()
+	client, value := etcd.client(""), make([]byte, 1e6)
+	for i := range *megabytes {
+		rand.Read(value)
+		get(client.Put(t.Context(), fmt.Sprint("data/", i), string(value)))(t)
+	}
+	muster.restart()
+	muster.measure("migrate", "finish", "--stop-writes", "--wait=1h", "--endpoint="+muster.list())
+	muster.expectKeys(int64(*megabytes))
+}
+
 func TestLargeSnapshot(t *testing.T) {
 	muster, keys := startLarge(t, system.Muster, 1)
 	m, file := muster.Members[0], filepath.Join(t.TempDir(), "snapshot")

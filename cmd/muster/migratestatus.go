@@ -1,0 +1,87 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/musterhq/muster/internal/migration"
+	"github.com/musterhq/muster/internal/migration/record"
+)
+
+func (s *session) printMigration(st migration.Status) error {
+	return s.print(st, func(w io.Writer) {
+		line := func(show bool, name, format string, args ...any) {
+			if show {
+				fmt.Fprintf(w, "%-12s %s\n", name, fmt.Sprintf(format, args...))
+			}
+		}
+		line(true, "phase", "%s: %s", st.Phase, describePhase(st))
+		if st.Phase == migration.None || st.Phase == migration.Stopped {
+			return
+		}
+		follows, etcd := st.SourceRevision > 0 && st.Phase != record.Finished, describeEtcdWrites(st)
+		line(st.Phase != migration.MovedBack, "from", "%s", strings.Join(st.From, ","))
+		line(true, "revision", "%d", st.Revision)
+		line(follows, "behind", "%d revisions", st.Behind)
+		line(follows, "rate", "%d revisions/s", st.Rate)
+		line(true, "agrees", "%s", describeAgreement(st))
+		line(etcd != "", "etcd", "%s", etcd)
+		line(!st.Deadline.IsZero(), "lapses at", "%s", st.Deadline.Local().Format("15:04:05 MST"))
+		line(st.Activity != "", "activity", "%s", st.Activity)
+		line(st.Problem != "", "problem", "%s", st.Problem)
+		line(st.Failure != "", "last finish", "%s", st.Failure)
+	})
+}
+
+// describePhase says what muster does in the migration's phase, and what to do next.
+func describePhase(st migration.Status) string {
+	switch finished := st.Phase == record.Finished; {
+	case finished && st.Difference != "":
+		return "muster takes writes, but etcd has changed too; keep etcd's data, and find out which clients still use it"
+	case finished && !st.Verified:
+		return "muster takes writes"
+	case st.Difference != "":
+		return "this copy can't be used; start all members with empty data directories, and migrate again"
+	case st.Phase == migration.MovedBack && st.ReadOnly:
+		return "the data was moved back to etcd; muster refuses writes until `etcdctl alarm disarm`"
+	}
+	return map[record.Phase]string{
+		migration.None:      "`muster migrate --from ENDPOINTS` starts a migration",
+		migration.Copying:   "muster refuses reads and writes until it has the whole snapshot",
+		record.Following:    "muster serves reads; `muster migrate finish` opens it for writes",
+		record.Finishing:    "muster takes writes as soon as it has etcd's last revision",
+		record.Finished:     "muster takes writes; point the clients at it and stop etcd now, before leases expire",
+		record.Aborted:      "muster is read-only; `muster migrate --from ENDPOINTS` continues",
+		migration.MovedBack: "the data was moved back to etcd; muster still accepts writes, which don't reach etcd",
+		migration.Stopped: "a move to another cluster has stopped muster's writes; if `muster migrate back` was killed, " +
+			"run it again, or stay with muster by `etcdctl alarm disarm`",
+	}[st.Phase]
+}
+
+func describeAgreement(st migration.Status) string {
+	switch {
+	case st.Agrees:
+		return fmt.Sprintf("yes, compared at revision %d", st.Compared)
+	case st.Difference != "":
+		return "no: " + st.Difference
+	case st.Changed:
+		return fmt.Sprintf("until the switch, compared at revision %d; muster has changed since", st.Compared)
+	case st.Compared > 0:
+		return fmt.Sprintf("not known now; last compared at revision %d", st.Compared)
+	}
+	return "not compared yet"
+}
+
+// describeEtcdWrites says whether etcd takes writes, or returns "" if that needs no attention.
+func describeEtcdWrites(st migration.Status) string {
+	switch {
+	case st.Alarm == nil && st.Stopped:
+		return "may refuse writes (alarm CORRUPT) until `etcdctl alarm disarm`"
+	case st.Alarm != nil && *st.Alarm:
+		return "refuses writes (alarm CORRUPT) until `etcdctl alarm disarm`"
+	case st.Alarm != nil && st.Phase == record.Finished:
+		return "still takes writes, which no longer reach muster"
+	}
+	return ""
+}
