@@ -104,13 +104,50 @@ metadata:
     app.kubernetes.io/instance: "muster"
 rules:
   - apiGroups: [apps]
-    resources: [statefulsets/scale]
+    resources: [statefulsets, statefulsets/scale]
     resourceNames: ["muster"]
     verbs: [get]
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [muster-cluster]
     verbs: [get, patch]
+  # The list doesn't depend on the number of replicas, which kubectl scale may change.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames:
+      - muster-0
+      - muster-1
+      - muster-2
+      - muster-3
+      - muster-4
+      - muster-5
+      - muster-6
+      - muster-7
+      - muster-8
+      - muster-9
+      - muster-10
+      - muster-11
+      - muster-12
+      - muster-13
+      - muster-14
+      - muster-15
+      - muster-16
+      - muster-17
+      - muster-18
+      - muster-19
+      - muster-20
+      - muster-21
+      - muster-22
+      - muster-23
+      - muster-24
+      - muster-25
+      - muster-26
+      - muster-27
+      - muster-28
+      - muster-29
+      - muster-30
+      - muster-31
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -169,6 +206,8 @@ metadata:
   labels:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
+  annotations:
+    checksum/pod-template: "5404f2a869317db882c3159b322be711fc280a457a7bd345baf1527a2d209856"
 spec:
   replicas: 3
   serviceName: muster-headless
@@ -187,8 +226,8 @@ spec:
       serviceAccountName: "muster"
       # Service links are variables whose names may begin with MUSTER_, like those of flags.
       enableServiceLinks: false
-      # When the StatefulSet shrinks, a member waits up to 45 s for its removal.
-      terminationGracePeriodSeconds: 70
+      # A member usually stops within seconds. It waits up to an hour while the quorum needs it.
+      terminationGracePeriodSeconds: 3660
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -245,11 +284,13 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 900
+            terminationGracePeriodSeconds: 70
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 70
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2

@@ -40,6 +40,7 @@ type kubernetes struct {
 	lastAddr   atomic.Int32
 	containers sync.Map // UID of a pod -> *container
 	slices     sync.Map // UID of an EndpointSlice -> endpointSlice
+	broken     sync.Map // has NAMESPACE/NAME of the pods that must not start
 }
 
 type metadata struct {
@@ -111,7 +112,7 @@ func (k *kubernetes) createInfrastructure() {
 		create("/api/v1/nodes", `{"metadata": {"name": %[1]q, "labels": {"kubernetes.io/hostname": %[1]q, "topology.kubernetes.io/zone": %q}},
 			"status": {"capacity": {"cpu": "64", "memory": "256Gi", "pods": "100"}}}`, name, name[:1])
 	}
-	for i := range 40 {
+	for i := range 60 {
 		create("/api/v1/persistentvolumes", `{"metadata": {"name": "volume-%d"},
 			"spec": {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/unused"}}}`, i)
 	}

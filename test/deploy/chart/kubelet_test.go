@@ -86,7 +86,7 @@ func (k *kubernetes) startKubelet() {
 // run runs the container until its pod is deleted. Where a kubelet would restart or kill the
 // container, run returns an error: no scenario should need that.
 func (c *container) run() error {
-	for c.syncVolumes() != nil {
+	for c.isBroken() || c.syncVolumes() != nil {
 		if !sleep(c.wanted, time.Second) {
 			return nil
 		}
@@ -124,6 +124,11 @@ func (c *container) run() error {
 		return fmt.Errorf("stopped with code %d", code)
 	}
 	return nil
+}
+
+func (c *container) isBroken() bool {
+	_, broken := c.k.broken.Load(c.Metadata.Namespace + "/" + c.Metadata.Name)
+	return broken
 }
 
 func (c *container) runProbes() {

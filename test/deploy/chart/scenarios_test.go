@@ -28,6 +28,9 @@ func TestInKubernetes(t *testing.T) {
 		{"WipedPodsFoundNoSecondCluster", "wipe", wipedPods},
 		{"OneMemberGrowsAndNeedsNoAPI", "single", oneMember},
 		{"RenewalAndUpgradeWithTLS", "tls", upgradeWithTLS},
+		{"UnsafeUpgradesOfTheReleasedChartAreRefused", "refuse", unsafeUpgrades},
+		{"RolloutsWithoutHelmKeepTheQuorum", "rollout", rolloutsWithoutHelm},
+		{"ShiftedOrdinalsWithAuthentication", "ordinals", shiftedOrdinals},
 		{"AllOptionsAreValid", "options", allOptions},
 	} {
 		t.Run(s.name, func(t *testing.T) {

@@ -12,7 +12,9 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/network/certs"
@@ -24,8 +26,9 @@ const (
 )
 
 var (
-	errConflict = errors.New("the object was changed at the same time")
-	errDenied   = errors.New("the object is missing, or this pod may not use it")
+	errConflict  = errors.New("the object was changed at the same time")
+	errForbidden = errors.New("this pod may not use the object")
+	errNotFound  = errors.New("the object does not exist")
 )
 
 // api is a client of the Kubernetes API that uses the pod's service account.
@@ -34,6 +37,8 @@ type api struct {
 	url       string
 	namespace string
 	tokenFile string // read for each request, because the kubelet renews the token
+
+	shifted atomic.Bool // the ordinals did not start at 0 when they were last read
 }
 
 // newAPI returns a client that uses the files of the service account in dir.
@@ -59,11 +64,52 @@ func newAPI(env map[string]string, dir string) (*api, error) {
 	}, nil
 }
 
-// replicas returns the desired number of pods of a StatefulSet.
-func (a *api) replicas(ctx context.Context, set string) (int, error) {
-	var scale struct{ Spec struct{ Replicas int } }
-	err := a.do(ctx, http.MethodGet, "/apis/apps/v1/namespaces/"+a.namespace+"/statefulsets/"+set+"/scale", nil, &scale)
-	return scale.Spec.Replicas, err
+// ordinals is the range of pods that a StatefulSet should have.
+type ordinals struct{ start, replicas int }
+
+func (o ordinals) contains(n int) bool { return o.start <= n && n < o.start+o.replicas }
+
+// ordinals returns the desired pods of a StatefulSet. One that is being deleted has none.
+func (a *api) ordinals(ctx context.Context, name string) (ordinals, error) {
+	var set struct {
+		Metadata struct{ DeletionTimestamp string }
+		Spec     struct {
+			Replicas int
+			Ordinals struct{ Start int }
+		}
+	}
+	path := "/apis/apps/v1/namespaces/" + a.namespace + "/statefulsets/" + name
+	err := a.do(ctx, http.MethodGet, path, nil, &set)
+	// The Role of earlier charts allows only the scale, which lacks the first ordinal. If that
+	// is not 0, the scale would make the wrong members surplus.
+	if errors.Is(err, errForbidden) && !a.shifted.Load() {
+		err = a.do(ctx, http.MethodGet, path+"/scale", nil, &set)
+	}
+	if err != nil || set.Metadata.DeletionTimestamp != "" {
+		return ordinals{}, err
+	}
+	a.shifted.Store(set.Spec.Ordinals.Start != 0)
+	return ordinals{set.Spec.Ordinals.Start, set.Spec.Replicas}, nil
+}
+
+// podState is what Kubernetes knows about the pod of another member.
+type podState struct{ unready, terminating bool }
+
+// podState returns the state of a pod. A pod that can't be read is unready. But if the Role
+// does not cover the pod, as in earlier charts, podState returns the zero value.
+func (a *api) podState(ctx context.Context, name string) podState {
+	type condition struct{ Type, Status string }
+	var pod struct {
+		Metadata struct{ DeletionTimestamp string }
+		Status   struct{ Conditions []condition }
+	}
+	if err := a.do(ctx, http.MethodGet, "/api/v1/namespaces/"+a.namespace+"/pods/"+name, nil, &pod); err != nil {
+		return podState{unready: !errors.Is(err, errForbidden)}
+	}
+	return podState{
+		unready:     !slices.Contains(pod.Status.Conditions, condition{"Ready", "True"}),
+		terminating: pod.Metadata.DeletionTimestamp != "",
+	}
 }
 
 // nodeLabel returns the value of a label of a Kubernetes node, or "" if it is not set.
@@ -102,8 +148,10 @@ func (a *api) do(ctx context.Context, method, path string, patch []byte, out any
 	switch resp.StatusCode {
 	case http.StatusConflict:
 		return fmt.Errorf("%w: %w", errConflict, err)
-	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound:
-		return fmt.Errorf("%w: %w", errDenied, err)
+	case http.StatusForbidden:
+		return fmt.Errorf("%w: %w", errForbidden, err)
+	case http.StatusNotFound:
+		return fmt.Errorf("%w: %w", errNotFound, err)
 	}
 	return err
 }

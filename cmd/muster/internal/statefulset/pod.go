@@ -1,10 +1,11 @@
 // Package statefulset lets a member run as a pod of a Kubernetes StatefulSet, without an
-// operator. It takes three things from the Kubernetes API:
+// operator. It takes four things from the Kubernetes API:
 //
 //   - The number of replicas. That many pods found a new cluster. When it is lowered,
 //     the leader removes the surplus members, whose pods keep running until then.
 //   - The Secret NAME-cluster, where NAME is the name of the StatefulSet. The pods store the
 //     join token and the cluster ID in it. Once it has an ID, no pod founds a cluster.
+//   - The state of the other pods. A pod that is deleted keeps running while the quorum needs it.
 //   - The zone, from a label of the Kubernetes node.
 //
 // An existing member also starts, serves and stops while the API is unavailable.
@@ -78,7 +79,7 @@ func ordinal(set, name string) int {
 
 // Settings are the values from Kubernetes with which a node is started.
 type Settings struct {
-	replicas  int    // 0 if the API was unavailable
+	ordinals         // zero if the API was unavailable
 	clusterID string // "" before the founding, or if the API was unavailable
 	token     string
 	zone      string
@@ -98,20 +99,20 @@ func (p *Pod) Prepare(ctx context.Context) (Settings, bool) {
 				return Settings{token: token, zone: p.base.Zone}, true
 			}
 			p.log.Warn("waiting for the Kubernetes API", "err", err)
-		case ordinal(p.set, p.base.Name) < s.replicas:
+		case s.contains(ordinal(p.set, p.base.Name)):
 			if s.clusterID != "" {
 				p.log.Info("the cluster was founded before, so this node founds none", "cluster_id", s.clusterID, "secret", p.secretName())
 			}
 			return s, true
 		default:
-			p.log.Info("not starting, because the StatefulSet no longer includes this pod", "replicas", s.replicas)
+			p.log.Info("not starting, because the StatefulSet no longer includes this pod", "replicas", s.replicas, "first", s.start)
 		}
 		sleep(ctx, pollInterval)
 	}
 }
 
 func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
-	if s.replicas, err = p.api.replicas(ctx, p.set); err != nil {
+	if s.ordinals, err = p.api.ordinals(ctx, p.set); err != nil {
 		return s, err
 	}
 	if s.clusterID, s.token, err = p.fillSecret(ctx, "", p.localToken()); err != nil {
@@ -124,7 +125,7 @@ func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
 }
 
 // Config returns the configuration of the node. All pods are founders. Pods that have read
-// different numbers of replicas can't found two clusters, because each needs pod 0.
+// different numbers of replicas can't found two clusters, because each needs the first pod.
 func (p *Pod) Config(s Settings) muster.Config {
 	cfg := p.base
 	cfg.JoinToken, cfg.Zone = s.token, s.zone
@@ -132,7 +133,7 @@ func (p *Pod) Config(s Settings) muster.Config {
 	cfg.Single = !cfg.JoinOnly && s.replicas == 1
 	if !cfg.Single {
 		for i := range max(s.replicas, 1) {
-			cfg.Seeds = append(cfg.Seeds, p.set+"-"+strconv.Itoa(i)+p.addrSuffix)
+			cfg.Seeds = append(cfg.Seeds, p.set+"-"+strconv.Itoa(s.start+i)+p.addrSuffix)
 		}
 	}
 	return cfg

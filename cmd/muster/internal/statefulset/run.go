@@ -11,14 +11,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-const (
-	// recordInterval is the time between two checks that the Secret is complete. A tool
-	// that replaces the Secret by its manifest empties it.
-	recordInterval = time.Minute
-	// removalTime is how long a surplus member that was told to stop waits for its removal.
-	// The pod's terminationGracePeriodSeconds must be longer.
-	removalTime = 45 * time.Second
-)
+// recordInterval is the time between two checks that the Secret is complete. A tool
+// that replaces the Secret by its manifest empties it.
+const recordInterval = time.Minute
 
 // ErrRestart means that the node must be started again with new settings.
 var ErrRestart = errors.New("the settings in Kubernetes have changed")
@@ -62,36 +57,4 @@ func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 		}
 	}
 	return nil
-}
-
-// BeforeStop blocks until m may stop. If the StatefulSet no longer includes this pod, m must
-// run until the leader has removed it, because the removal may need its vote.
-// The caller must end ctx when m has stopped, and must let [Pod.Run] continue meanwhile.
-func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
-	st := m.Status()
-	if st.ClusterID.IsZero() {
-		return
-	}
-	waiting := false
-	for start := time.Now(); ctx.Err() == nil; sleep(ctx, pollInterval) {
-		replicas, err := p.api.replicas(ctx, p.set)
-		switch {
-		case err == nil && !surplus(p.set, p.base.Name, replicas):
-			// The upgrade that stops this pod may have emptied the Secret. If this
-			// attempt fails, the other members fill it in later.
-			if st.Leader != 0 {
-				_, _, _ = p.fillSecret(ctx, st.ClusterID.String(), s.token)
-			}
-			return
-		case errors.Is(err, errDenied), err != nil && !waiting && time.Since(start) >= startTime:
-			p.log.Warn("the number of replicas is unknown, so this node remains a member", "err", err)
-			return
-		case time.Since(start) >= removalTime:
-			p.log.Warn("this member was not removed in time; if the others have no quorum without it, raise the number of replicas again")
-			return
-		case err == nil && !waiting:
-			p.log.Info("the StatefulSet has shrunk; waiting for the leader to remove this member", "replicas", replicas)
-			waiting = true
-		}
-	}
 }

@@ -10,23 +10,24 @@ import (
 
 // surplus reports whether the named member must be removed because the StatefulSet no
 // longer includes its pod. Scaling to zero only stops the cluster, and removes no member.
-func surplus(set, name string, replicas int) bool {
-	return replicas > 0 && ordinal(set, name) >= replicas
+func surplus(set, name string, want ordinals) bool {
+	n := ordinal(set, name)
+	return want.replicas > 0 && n >= 0 && !want.contains(n)
 }
 
 // shrink removes surplus members one by one, for as long as m leads.
 func (p *Pod) shrink(ctx context.Context, m Member) error {
 	for st := m.Status(); st.Leader == st.Self.ID; st = m.Status() {
-		replicas, err := p.api.replicas(ctx, p.set)
+		want, err := p.api.ordinals(ctx, p.set)
 		if err != nil {
 			return err
 		}
-		s, err := nextStep(m.Status(), p.set, replicas)
+		s, err := nextStep(m.Status(), p.set, want)
 		if err != nil || s == (step{}) {
 			return err
 		}
 		if err := s.apply(ctx, m); err != nil {
-			return fmt.Errorf("shrink to %d members: %w", replicas, err)
+			return fmt.Errorf("shrink to %d members: %w", want.replicas, err)
 		}
 	}
 	return nil
@@ -53,7 +54,7 @@ func (s step) apply(ctx context.Context, m Member) error {
 // nextStep returns the next step towards a cluster without surplus members. st is the
 // status of the leader. A removal can't be undone, so nextStep returns an error unless a
 // majority of the remaining members responds.
-func nextStep(st *cluster.Status, set string, replicas int) (step, error) {
+func nextStep(st *cluster.Status, set string, want ordinals) (step, error) {
 	var leaving []cluster.MemberStatus
 	var successor cluster.NodeID
 	voters, active := 0, 0
@@ -62,7 +63,7 @@ func nextStep(st *cluster.Status, set string, replicas int) (step, error) {
 			voters++
 		}
 		switch {
-		case surplus(set, m.Name, replicas):
+		case surplus(set, m.Name, want):
 			leaving = append(leaving, m)
 		case m.Active || m.ID == st.Leader:
 			active++
@@ -74,9 +75,11 @@ func nextStep(st *cluster.Status, set string, replicas int) (step, error) {
 	switch remaining := len(st.Members) - len(leaving); {
 	case len(leaving) == 0:
 		return step{}, nil
+	case len(st.Members) <= want.replicas:
+		return step{}, nil // the first ordinal has changed, and a new pod must join first
 	case active <= remaining/2:
 		return step{}, fmt.Errorf("no member is removed, because only %d of the %d remaining members respond", active, remaining)
-	case successor != 0 && surplus(set, st.Self.Name, replicas):
+	case successor != 0 && surplus(set, st.Self.Name, want):
 		return step{lead: successor}, nil
 	}
 	// Remove first the members that the quorum needs least.

@@ -54,7 +54,7 @@ func TestNextStep(t *testing.T) {
 		{"vLV", 1, step{}, true},
 		{"vvLVV", 3, step{}, true},
 	} {
-		if got, err := nextStep(status(c.members), "db", c.replicas); got != c.want || (err != nil) != c.refused {
+		if got, err := nextStep(status(c.members), "db", ordinals{0, c.replicas}); got != c.want || (err != nil) != c.refused {
 			t.Errorf("%+v: got %+v, %v", c, got, err)
 		}
 	}
@@ -62,9 +62,27 @@ func TestNextStep(t *testing.T) {
 
 func TestMembersOutsideTheStatefulSetAreNotSurplus(t *testing.T) {
 	for _, name := range []string{"7", "db", "db-07", "db-1-7", "other-7"} {
-		if surplus("db", name, 3) {
+		if surplus("db", name, ordinals{1, 3}) {
 			t.Errorf("%s is surplus", name)
 		}
+	}
+}
+
+func TestOrdinalsNeedNotStartAtZero(t *testing.T) {
+	f := &fakeAPI{start: 1, replicas: 2}
+	p := f.pod()
+	s, _ := p.Prepare(t.Context())
+	if got := fmt.Sprint(p.Config(s).Seeds); got != "[db-1 db-2]" {
+		t.Errorf("the seeds are %s", got)
+	}
+	for members, want := range map[string]step{"VLV": {}, "VLVS": {remove: 100}} {
+		if got, err := nextStep(status(members), "db", ordinals{1, 3}); got != want || err != nil {
+			t.Errorf("%s: got %+v, %v; want %+v", members, got, err, want)
+		}
+	}
+	f.oldRole = true
+	if got, err := p.api.ordinals(t.Context(), "db"); err == nil {
+		t.Errorf("got %+v from the scale, which would make db-2 surplus", got)
 	}
 }
 
@@ -81,10 +99,14 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 	}
 }
 
-// fakeAPI serves the scale of a StatefulSet and a Secret.
+// fakeAPI serves a StatefulSet, ready pods and a Secret.
 type fakeAPI struct {
 	down     bool
 	replicas int
+	start    int
+	oldRole  bool // allows only the scale and the Secret
+	failure  int  // the status of all responses before recovery
+	recovery time.Time
 	secret   secret
 	rival    string // a token that another pod stores just before the first patch arrives
 }
@@ -94,8 +116,16 @@ func (f *fakeAPI) RoundTrip(r *http.Request) (*http.Response, error) {
 	switch {
 	case f.down:
 		return nil, errors.New("down")
+	case time.Now().Before(f.recovery):
+		w.WriteHeader(f.failure)
 	case strings.HasSuffix(r.URL.Path, "/scale"):
 		fmt.Fprintf(w, `{"spec": {"replicas": %d}}`, f.replicas)
+	case f.oldRole && !strings.Contains(r.URL.Path, "/secrets/"):
+		w.WriteHeader(http.StatusForbidden)
+	case strings.HasSuffix(r.URL.Path, "/statefulsets/db"):
+		fmt.Fprintf(w, `{"spec": {"replicas": %d, "ordinals": {"start": %d}}}`, f.replicas, f.start)
+	case strings.Contains(r.URL.Path, "/pods/"):
+		fmt.Fprint(w, `{"status": {"conditions": [{"type": "Ready", "status": "True"}]}}`)
 	case r.Method == http.MethodPatch:
 		if f.rival != "" {
 			f.secret.Data[tokenKey], f.secret.Metadata.ResourceVersion = []byte(f.rival), "2"
@@ -203,7 +233,7 @@ func TestStoppingMemberRefillsTheSecret(t *testing.T) {
 
 func TestWaitBeforeStopIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for f, want := range map[*fakeAPI]time.Duration{{replicas: 3}: 0, {replicas: 0}: 0, {replicas: 1}: removalTime, {down: true}: startTime} {
+		for f, want := range map[*fakeAPI]time.Duration{{replicas: 3}: 0, {replicas: 0}: 0, {replicas: 1}: removalTime, {down: true}: removalTime} {
 			start := time.Now()
 			f.pod().BeforeStop(t.Context(), healthy{}, Settings{})
 			if got := time.Since(start); got < want || got >= want+pollInterval {

@@ -8,13 +8,21 @@ kind: Role
 {{ include "muster.metadata" (list . "") }}
 rules:
   - apiGroups: [apps]
-    resources: [statefulsets/scale]
+    resources: [statefulsets, statefulsets/scale]
     resourceNames: [{{ $name | quote }}]
     verbs: [get]
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [{{ $name }}-cluster]
     verbs: [get, patch]
+  # The list doesn't depend on the number of replicas, which kubectl scale may change.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames:
+      {{- range until 32 }}
+      - {{ $name }}-{{ . }}
+      {{- end }}
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -1,20 +1,19 @@
 {{- $name := include "muster.name" . }}
 {{- $tls := .Values.tls }}
-{{- $host := print "$(POD_NAME)." (include "muster.domain" .) }}
-{{- $url := printf "%s://%s:2379" (ternary "https" "http" $tls.enabled) $host }}
 {{- if eq (int .Values.replicas) 2 }}
 {{- fail "replicas: two members survive no more failures than one; use 1 or 3" }}
 {{- end }}
 {{- if and (not $tls.enabled) (or $tls.clientAuth $tls.serverSecret $tls.peerSecret $tls.certManager.issuerRef) }}
 {{- fail "the values under tls have no effect without tls.enabled=true" }}
 {{- end }}
-{{- $affinity := deepCopy (.Values.affinity | default dict) }}
-{{- if not (or $affinity.podAntiAffinity (eq .Values.antiAffinity "none")) }}
-{{- $_ := set $affinity "podAntiAffinity" (include "muster.antiAffinity" . | fromYaml) }}
-{{- end -}}
+{{- $pod := include "muster.pod" . }}
+{{- $checksum := fromYaml $pod | toJson | sha256sum }}
+{{- include "muster.checkRollout" (list . $checksum) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "muster.metadata" (list . "") }}
+  annotations:
+    checksum/pod-template: {{ $checksum | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
@@ -24,145 +23,7 @@ spec:
     matchLabels:
       {{- include "muster.selector" . | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- merge (include "muster.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-    spec:
-      serviceAccountName: {{ $name | quote }}
-      # Service links are variables whose names may begin with MUSTER_, like those of flags.
-      enableServiceLinks: false
-      # When the StatefulSet shrinks, a member waits up to 45 s for its removal.
-      terminationGracePeriodSeconds: 70
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key, $value := set (pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints") "affinity" $affinity }}
-      {{- if $value }}
-      {{- dict $key $value | toYaml | nindent 6 }}
-      {{- end }}
-      {{- end }}
-      {{- if and .Values.zones.label (not .Values.topologySpreadConstraints) }}
-      topologySpreadConstraints:
-        - topologyKey: {{ .Values.zones.label | quote }}
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              {{- include "muster.selector" . | nindent 14 }}
-      {{- end }}
-      containers:
-        - name: muster
-          {{- with .Values.image }}
-          image: {{ print .repository (empty .digest | ternary (print ":" (.tag | default $.Chart.AppVersion)) (print "@" .digest)) | quote }}
-          imagePullPolicy: {{ .pullPolicy }}
-          {{- end }}
-          command: [muster, serve]
-          args:
-            - --statefulset
-            - --name=$(POD_NAME)
-            - --cluster={{ $name }}
-            - --data-dir=/var/lib/muster/data
-            - --listen=0.0.0.0:2379
-            - --advertise={{ $url }}
-            - --peer-listen=0.0.0.0:2380
-            - --peer-advertise={{ $host }}:2380
-            - --listen-metrics=http://0.0.0.0:2381
-            {{- if and .Values.zones.label .Values.zones.readNode }}
-            - --zone-label={{ .Values.zones.label }}
-            {{- end }}
-            {{- if .Values.joinToken.existingSecret }}
-            - --join-token-file=/etc/muster/cluster/token
-            {{- end }}
-            {{- if $tls.enabled }}
-            - --tls-cert=/etc/muster/server/tls.crt
-            - --tls-key=/etc/muster/server/tls.key
-            - --tls-ca=/etc/muster/server/ca.crt
-            - --tls-client-auth={{ $tls.clientAuth }}
-            - --peer-tls-cert=/etc/muster/peer/tls.crt
-            - --peer-tls-key=/etc/muster/peer/tls.key
-            - --peer-tls-ca=/etc/muster/peer/ca.crt
-            {{- end }}
-            {{- with include "muster.flags" . }}
-            {{- trim . | nindent 12 }}
-            {{- end }}
-          env:
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: NODE_NAME
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
-            {{- if and .Values.zones.label (not .Values.zones.readNode) }}
-            - name: MUSTER_ZONE
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.zones.label }}']"}}
-            {{- end }}
-            {{- if $tls.enabled }}
-            # For the commands that kubectl exec runs.
-            - {name: MUSTER_ENDPOINT, value: {{ $url | quote }}}
-            - {name: MUSTER_CACERT, value: /etc/muster/server/ca.crt}
-            {{- end }}
-            {{- if $tls.clientAuth }}
-            - {name: MUSTER_CERT, value: /etc/muster/server/tls.crt}
-            - {name: MUSTER_KEY, value: /etc/muster/server/tls.key}
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-          ports:
-            - {name: client, containerPort: 2379}
-            - {name: peer, containerPort: 2380}
-            - {name: metrics, containerPort: 2381}
-          startupProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 900
-          livenessProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 3
-          lifecycle:
-            # The Service needs a moment to stop sending new connections to the pod.
-            # The member then gets SIGTERM, and transfers leadership before it stops.
-            preStop:
-              sleep: {seconds: 3}
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources:
-            {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            {{- toYaml .Values.securityContext | nindent 12 }}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/muster}
-            - {name: cluster, mountPath: /etc/muster/cluster, readOnly: true}
-            {{- if $tls.enabled }}
-            - {name: server-tls, mountPath: /etc/muster/server, readOnly: true}
-            - {name: peer-tls, mountPath: /etc/muster/peer, readOnly: true}
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - name: cluster
-          secret:
-            secretName: {{ .Values.joinToken.existingSecret | default (print $name "-cluster") | quote }}
-        {{- if $tls.enabled }}
-        - name: server-tls
-          secret:
-            secretName: {{ $tls.serverSecret | default (print $name "-server-tls") | quote }}
-        - name: peer-tls
-          secret:
-            secretName: {{ $tls.peerSecret | default (print $name "-peer-tls") | quote }}
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+    {{- $pod | nindent 4 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
