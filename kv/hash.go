@@ -58,13 +58,31 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 		if err := hashVersions(ctx, h, sn, st.current, st.compacted); err != nil {
 			return err
 		}
-		if err := hashUnversioned(ctx, h, sn); err != nil {
+		if err := hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces()); err != nil {
 			return fmt.Errorf("hash of revision %d: %w", rev, err)
 		}
 		sum = h.Sum32()
 		return nil
 	})
 	return sum, rev, err
+}
+
+// HashState returns a checksum of the current revision, the compacted revision, the leases,
+// the users and the roles, and the index of the last applied entry. Members return the same
+// checksum for the same index, whichever releases have applied the entries. HashState reads
+// no keys. The index is 0 while a large write is being applied.
+func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
+	err = s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
+		if st.unfinished {
+			return nil
+		}
+		h := newHash()
+		hashInts(h, st.current, st.compacted)
+		err := hashUnversioned(ctx, h, sn, mvcc.LeaseAndAuthSpaces())
+		sum, index = h.Sum32(), st.applied
+		return err
+	})
+	return sum, index, err
 }
 
 // hash calls f with a consistent view of the database. Only one call runs at a
@@ -142,9 +160,9 @@ func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, comp
 // hashUnversioned writes to h the records that have no revisions, such as leases and
 // users. The event log is omitted because it can be derived from the keys. The state
 // record is omitted because even no-op entries change its applied index.
-func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader) error {
+func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader, spaces []byte) error {
 	stateRecord := string(stateKey)
-	for _, space := range mvcc.UnversionedSpaces() {
+	for _, space := range spaces {
 		err := eachEntry(ctx, r, []byte{space}, []byte{space + 1}, func(it *pebble.Iterator) error {
 			value, err := it.ValueAndErr()
 			if err == nil && string(it.Key()) != stateRecord {

@@ -63,3 +63,6 @@ func AuthBounds(kind byte) (lower, upper []byte) {
 // UnversionedSpaces returns all keyspaces except those of versions and of the event
 // log, in order.
 func UnversionedSpaces() []byte { return []byte{attachSpace, leaseSpace, metaSpace, authSpace} }
+
+// LeaseAndAuthSpaces returns the first bytes of the records of leases, users and roles.
+func LeaseAndAuthSpaces() []byte { return []byte{leaseSpace, authSpace} }
