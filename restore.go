@@ -3,6 +3,7 @@ package muster
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"os"
 
 	"github.com/musterhq/muster/internal/storage/recovery"
@@ -15,13 +16,26 @@ type Restoration = recovery.Restored
 type RestoreOptions struct {
 	Name    string // name of the member, as in Config. Default: the host name
 	Cluster string // name of the new cluster, as in Config. Default "muster"
+
+	// Source identifies the content of the backup, for example by its checksum. Nodes found a
+	// cluster together only if it is equal, so equal values must mean equal states. Default: a
+	// checksum of the files that the callback writes. Set it if their bytes vary between calls.
+	Source string
+	// Seeds holds the peer addresses of all nodes of the new cluster, separated by commas. If
+	// the node is started without Config.Seeds and Config.Discovery, it uses these seeds instead
+	// of founding a cluster alone, even with Config.Single.
+	Seeds string
 }
 
-// Restore creates a data directory from a backup. The directory belongs to the only member
-// of a new cluster. Start that node with its usual Config, and other nodes with empty
-// directories, so that they join it. Call Restore for one node only, because each call
-// creates a cluster of its own. The new cluster has a new ID, so that members of the old
-// one are refused.
+// Restore creates the data directory of a founder of a new cluster from a backup. Call it for
+// one node, or with the same backup for several. Then start all nodes with their usual Config,
+// the others with empty directories. When all seeds, or Config.Expect nodes, have responded, the
+// restored nodes found one cluster, and the empty nodes join it. A node without seeds or
+// discovery founds the cluster alone, at once.
+//
+// A restored node doesn't serve while a peer holds another backup or is in the old cluster;
+// [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
+// refused.
 //
 // The callback image is called with an empty directory. The callback writes the same files
 // there as [statemachine.Machine.Checkpoint], and returns the index of that state, which is
@@ -29,7 +43,7 @@ type RestoreOptions struct {
 //
 // dir must be missing or empty. The directory is complete and durable when Restore returns. After
 // an error or a crash, no node starts with it, and Restore can be called again. Errors: ErrData,
-// ErrDisk, and those of image.
+// ErrDisk, ErrConfig, and those of image.
 func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
 	if opt.Name == "" {
 		host, err := os.Hostname()
@@ -38,6 +52,14 @@ func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint6
 		}
 		opt.Name = host
 	}
-	r, err := recovery.Restore(dir, recovery.RestoreOptions{Name: opt.Name, Cluster: cmp.Or(opt.Cluster, "muster")}, image)
+	seeds := addrs(opt.Seeds)
+	for _, seed := range seeds {
+		if _, _, err := net.SplitHostPort(seed); err != nil {
+			return Restoration{}, fmt.Errorf("%w: Seeds: %w", ErrConfig, err)
+		}
+	}
+	r, err := recovery.Restore(dir, recovery.RestoreOptions{
+		Name: opt.Name, Cluster: cmp.Or(opt.Cluster, "muster"), Source: opt.Source, Seeds: seeds,
+	}, image)
 	return r, classify(err)
 }

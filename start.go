@@ -98,7 +98,7 @@ func (s *starting) start() (*Node, error) {
 	if err := state.CheckFeatures(cfg.features()); err != nil {
 		return nil, err
 	}
-	if (state.Stage == "" || state.Stage == wire.Blank) && cfg.noStartMode() {
+	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && cfg.noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
 	nc, err := s.open(dir)

@@ -23,3 +23,19 @@ func (TwoClusters) Kind() string { return "conflict_two_clusters" }
 func (e TwoClusters) Text() string {
 	return fmt.Sprintf("two clusters are named %q: %s at %s is in %s, but this node is in %s", e.Name, e.Peer, e.Addr, e.Other, e.Cluster)
 }
+
+// ReformedTwice reports that this member met a member of a cluster that was re-formed from the
+// same cluster as its own, but around another member.
+type ReformedTwice struct {
+	Peer cluster.NodeID `json:"peer"`
+	Name string         `json:"name"`
+	Addr string         `json:"addr"`
+}
+
+// Kind implements [Event].
+func (ReformedTwice) Kind() string { return "conflict_reformed_twice" }
+
+// Text implements [Event].
+func (e ReformedTwice) Text() string {
+	return fmt.Sprintf("the cluster was re-formed twice: %s at %s is in the other of the two clusters", e.Name, e.Addr)
+}

@@ -3,6 +3,7 @@ package server
 import (
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ import (
 // RestoreOptions configures [Restore]. The zero value is valid.
 type RestoreOptions struct {
 	Name, Cluster string // see muster.RestoreOptions
+	Seeds         string // see muster.RestoreOptions
 
 	// BumpRevision and MarkCompacted have the same meaning as in kv.FoundingOptions.
 	BumpRevision  int64
@@ -34,10 +36,20 @@ type RestoreOptions struct {
 // The snapshot is a file that Maintenance.Snapshot of muster or of etcd 3.4 to 3.7 has
 // sent. See [muster.Restore].
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
-	if _, err := os.Stat(file); err != nil {
+	sum := sha256.New()
+	err := readSnapshot(file, func(r *bufio.Reader) error {
+		_, err := r.WriteTo(sum)
+		return err
+	})
+	if err != nil {
 		return muster.Restoration{}, err
 	}
-	return muster.Restore(dir, muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}, func(image string) (uint64, error) {
+	node := muster.RestoreOptions{
+		Name: opt.Name, Cluster: opt.Cluster, Seeds: opt.Seeds,
+		// Pebble's files differ between two restores, but the state depends only on these.
+		Source: fmt.Sprintf("%x %d %t", sum.Sum(nil), opt.BumpRevision, opt.MarkCompacted),
+	}
+	return muster.Restore(dir, node, func(image string) (uint64, error) {
 		if err := extractSnapshot(context.Background(), file, image, opt); err != nil {
 			return 0, err
 		}

@@ -73,7 +73,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 		t.Errorf("%+v, %v", st, err)
 	}
 	r1 := filepath.Join(tmp, "r1")
-	try(exit.Usage, "on one", "restore "+file+" --data-dir "+r1+" --initial-cluster a=http://a:1,b=http://b:1")
+	try(exit.Usage, `no member named "c"`, "restore "+file+" --data-dir "+r1+" --name c --initial-cluster a=http://a:1,b=http://b:1")
 	try(exit.Usage, "can't decrease", "restore "+file+" --data-dir "+r1+" --bump-revision -1")
 	try(exit.Failed, "no such file", "restore "+file+"9 --data-dir "+r1)
 	damagedFile(t, file, file+"3")

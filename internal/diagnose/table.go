@@ -45,6 +45,7 @@ var table = []struct {
 	{"Planned changes", plannedRows},
 	{"Refused changes", refusedRows},
 	{"No leader, and connections between members", networkRows},
+	{"Restored nodes and different histories", restoreRows},
 	{"Alarms", alarmRows},
 	{"Migration", migrationRows},
 	{"Refused connections", connectionRows},

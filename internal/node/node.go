@@ -152,7 +152,7 @@ func (n *Node) Err() error {
 
 // emit logs an event and queues it for Config.OnEvent. Any goroutine may call it.
 func (n *Node) emit(e event.Event) {
-	n.log.Info(e.Text(), "event", e.Kind())
+	n.log.Log(context.Background(), logLevel(e), e.Text(), "event", e.Kind())
 	if n.cfg.OnEvent != nil {
 		n.events.put(e)
 	}

@@ -26,6 +26,7 @@ const (
 	codeMalformed         = "malformed"
 	codeNotAccepted       = "not_accepted"
 	codePinned            = "pinned"
+	codeRestored          = "restored"
 )
 
 // handlePrepare responds to a Prepare request. A new promise is durable before the response
@@ -71,6 +72,8 @@ func (f *Formation) checkPrepare(h wire.Hello, r wire.Prepare) (code, why string
 		return codeWrongDisk, fmt.Sprintf("the node at this address has another data directory now (incarnation %s)", self)
 	case h.Cluster != f.cfg.Cluster:
 		return codeName, fmt.Sprintf("this node belongs to a cluster named %q", f.cfg.Cluster)
+	case f.cfg.Mode == fromBackup:
+		return f.checkRestoredFounders(r.Founders)
 	case r.Expect != f.cfg.Expect:
 		return codeExpect, f.describeFounding()
 	case f.cfg.Mode == Static && !sameSet(f.cfg.Seeds, r.Seeds):
@@ -106,6 +109,8 @@ func (f *Formation) checkMayFound() (code, why string) {
 		return codePinned, fmt.Sprintf("this node's pin file says that the node was in cluster %s, so it founds no other", f.cfg.Pin)
 	case f.seesCluster():
 		return codeCluster, "this node sees a cluster with that name and will join it instead of founding another"
+	case f.awaitedRestored() != nil:
+		return codeRestored, f.explainRestored(*f.awaitedRestored()).Text
 	case f.genesisUnreadable():
 		return codeMalformed, "this node can't read the genesis that it accepted"
 	}

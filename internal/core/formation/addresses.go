@@ -8,7 +8,7 @@ import "slices"
 // a later call doesn't contain it. Static and Single ignore these addresses,
 // because their founders are configured.
 func (f *Formation) AddAddresses(addrs []string) {
-	if f.done || f.cfg.Mode != Dynamic && f.cfg.Mode != JoinOnly {
+	if f.done || f.cfg.Mode == Static || f.cfg.Mode == Single {
 		return
 	}
 	for _, addr := range addrs {

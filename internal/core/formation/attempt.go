@@ -104,11 +104,11 @@ func (f *Formation) resetWaits(q requestKind) {
 }
 
 // attemptOutdated reports whether the founders have changed since the current founding
-// attempt began. Normally the founders are fixed, and it checks only whether a node with
-// another data directory has responded at a founder's address. In Dynamic mode they are not
+// attempt began. In Static mode the founders are fixed, and it checks only whether a node with
+// another data directory has responded at a founder's address. In other modes they are not
 // fixed until the Accept round, so before that round it selects them again and compares.
 func (f *Formation) attemptOutdated() bool {
-	if f.cfg.Mode == Dynamic && f.attempt.genesis == nil {
+	if f.cfg.Mode != Static && f.attempt.genesis == nil {
 		now, _ := f.founders()
 		return !sameFounders(now, f.attempt.founders)
 	}
@@ -243,8 +243,12 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 		}
 		instead = slices.Concat(instead, old.Instead, [][]wire.Identity{old.Founders})
 	}
-	if old, err := wire.DecodeGenesis(t.highestGenesis); err == nil && slices.EqualFunc(old.Founders, t.founders, sameFounder) {
+	if old, err := wire.DecodeGenesis(t.highestGenesis); err == nil && slices.EqualFunc(old.Founders, t.founders, sameFounder) &&
+		!f.abandoned(t.highestGenesis) {
 		return t.highestGenesis, true
+	}
+	if len(t.founders) == 1 && f.cfg.Alone != nil {
+		return f.cfg.Alone, true
 	}
 	g := wire.Genesis{
 		Protocol: wire.GenesisProtocol, Cluster: f.cfg.Cluster,
@@ -282,6 +286,11 @@ func (f *Formation) blockingFounders(old wire.Genesis) []wire.Identity {
 		if len(missing(founders, f.attempt.founders)) >= len(founders)/2+1 {
 			return founders
 		}
+	}
+	if f.cfg.Mode == fromBackup {
+		// restoredFounders has checked that the missing founders were replaced. If none is
+		// missing, another restored node has appeared since.
+		return nil
 	}
 	gone := missing(old.Founders, f.attempt.founders)
 	elsewhere := func(i wire.Identity) bool {

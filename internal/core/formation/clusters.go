@@ -76,6 +76,8 @@ func (f *Formation) joinTarget() (cluster.ClusterID, bool) {
 	switch {
 	case f.genesisUnreadable(), f.rolledBack():
 		return cluster.ClusterID{}, false
+	case f.memberOfOtherHistory() != nil:
+		return cluster.ClusterID{}, false
 	case f.pinned(): // the pin tells which of several clusters is the right one
 		return f.Pinned(), slices.Contains(ids, f.cfg.Pin)
 	case len(ids) != 1:

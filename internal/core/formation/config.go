@@ -22,6 +22,9 @@ const (
 	// Dynamic founds a cluster together with the expected number of nodes that
 	// it meets, or joins the cluster of one of them.
 	Dynamic
+
+	// fromBackup replaces every mode but Single on a restored node. See restored.go.
+	fromBackup
 )
 
 // String returns the mode's name as used in messages.
@@ -35,6 +38,8 @@ func (m Mode) String() string {
 		return "join-only"
 	case Dynamic:
 		return "dynamic"
+	case fromBackup:
+		return "restored"
 	}
 	return "unknown"
 }
@@ -56,6 +61,9 @@ type Config struct {
 	// which is kept outside the data directory. See pin.go.
 	Pin     cluster.ClusterID
 	PinPath string // path of the pin file, used in messages only
+	// Alone is the encoded genesis record that a restored node uses if it is the only
+	// founder, so that the cluster has the ID that the restore has reported. It may be nil.
+	Alone []byte
 	// Nonce is 16 random bytes that the caller draws at each start.
 	Nonce []byte
 	// TickMillis is the length of a tick in milliseconds; 0 means 100. It is used only to

@@ -34,6 +34,8 @@
 //   - An accepted genesis is given up only if it can't have been committed (see
 //     blockingFounders and acceptedIsDead), or if an operator confirms that its
 //     missing founders are gone for good (see [Formation.Abandon]).
+//   - If nodes were restored from a backup, only they found the cluster, and only if
+//     all have the same backup (see restored.go).
 //
 // # Tests
 //

@@ -22,6 +22,12 @@ type Durable struct {
 	// abandoned at this node. They are never accepted again. See [Formation.Abandon]. The
 	// slice is never modified.
 	Abandoned []cluster.ClusterID `json:"abandoned,omitempty"`
+	// Backup identifies the backup that this node was restored from or, for a member, that
+	// its cluster was founded from. It is "" if there is none. See restored.go.
+	Backup string `json:"backup,omitempty"`
+	// Met holds the restored nodes that this node has met while it was in no cluster. The
+	// slice is never modified.
+	Met []wire.Identity `json:"met_restored,omitempty"`
 }
 
 // stage returns d.Stage, or wire.Blank if it is empty.

@@ -51,6 +51,10 @@ func New(cfg Config, d Durable) *Formation {
 		for _, addr := range f.cfg.Seeds {
 			f.peers = append(f.peers, peer{addr: addr, seed: true})
 		}
+		f.learnAll(d.Met)
+		if d.Backup != "" {
+			f.cfg.Mode = fromBackup
+		}
 	}
 	f.setAccepted()
 	f.proceed()
@@ -83,6 +87,7 @@ func (f *Formation) HandleResponse(addr string, h wire.Hello, r wire.Response) {
 		return
 	}
 	f.recordResponse(p, h)
+	f.recordRestored(h)
 	for _, q := range answeredKinds(r) {
 		p.wait[q] = min(p.wait[q], retryTicks)
 	}
@@ -122,6 +127,8 @@ func (f *Formation) handleProbeReply(p *peer, r wire.ProbeReply) {
 			p.genesis, p.namesSelf = r.Genesis, g.Has(f.cfg.Self.Incarnation)
 		}
 	}
+	p.met = r.Restored
+	f.learnAll(r.Restored)
 	for _, addr := range r.Known {
 		f.learn(addr)
 	}
@@ -158,6 +165,7 @@ func (f *Formation) HandleFailure(addr string, refusal *wire.Refusal, err string
 // has a common protocol version and the same cluster name. The response is in
 // the next Effects, as a Reply with this ID.
 func (f *Formation) HandleRequest(id uint64, h wire.Hello, r wire.Request) {
+	f.recordRestored(h)
 	f.out.Replies = append(f.out.Replies, Reply{ID: id, Response: f.respond(h, r)})
 	if f.done {
 		return
@@ -221,9 +229,11 @@ func (f *Formation) proceed() {
 		f.askToJoin(id)
 	case f.seesCluster() || f.genesisUnreadable() || f.pinned():
 		f.attempt = nil
+	case f.awaitedRestored() != nil:
+		f.attempt = nil
 	case f.cfg.Mode == Single:
 		f.foundAlone()
-	case f.cfg.Mode == Static, f.cfg.Mode == Dynamic:
+	case f.cfg.Mode == Static, f.cfg.Mode == Dynamic, f.cfg.Mode == fromBackup:
 		f.coordinate()
 	}
 	f.probeAll()
@@ -275,6 +285,10 @@ func (f *Formation) foundAlone() {
 	if f.d.Stage == wire.Accepted {
 		return
 	}
+	if f.cfg.Alone != nil {
+		f.becomeFounder(f.cfg.Alone, nil)
+		return
+	}
 	g := wire.Genesis{
 		Protocol: wire.GenesisProtocol, Cluster: f.cfg.Cluster,
 		Founders: []wire.Identity{f.cfg.Self}, Nonce: f.cfg.Nonce,
@@ -285,6 +299,7 @@ func (f *Formation) foundAlone() {
 // finish ends the formation, because the node is a member.
 func (f *Formation) finish() {
 	f.done, f.dirty, f.attempt = true, true, nil
+	f.d.Met = nil
 	f.out.Calls, f.out.Done = nil, true
 }
 

@@ -48,6 +48,14 @@ const (
 	whyAcceptedElsewhere = "waiting_for_holder"
 	whyCoFounder         = "co_founder_missing"
 	whyJoins             = "joins_only"
+
+	// only if a node was restored from a backup
+	whyRestoreWaits    = "restore_waits_for_seed"
+	whyRestoreBlocked  = "restore_blocked"
+	whyWaitRestored    = "waiting_for_restored_node"
+	whyRestoredMissing = "restored_node_missing"
+	whyBackupsDiffer   = "conflict_snapshots_differ"
+	whyOtherHistory    = "conflict_restored_node"
 )
 
 // problem is one thing that prevents this node from founding a cluster with
@@ -56,14 +64,17 @@ type problem struct {
 	code    string
 	peer    *peer         // the peer it is about; nil if it is about no single one
 	other   *peer         // for whySameNode, whySameName and whySameAddress: the other peer
-	missing wire.Identity // for whyCoFounder: the missing founder
+	missing wire.Identity // for whyCoFounder and whyRestoredMissing: the missing founder
 }
 
 // founders returns the nodes that can found a cluster now, sorted by data directory ID, or
 // the problems that prevent founding.
 func (f *Formation) founders() ([]founder, []problem) {
-	if f.cfg.Mode == Dynamic {
+	switch f.cfg.Mode {
+	case Dynamic:
 		return f.dynamicFounders()
+	case fromBackup:
+		return f.restoredFounders()
 	}
 	return f.staticFounders()
 }
@@ -127,6 +138,8 @@ func (f *Formation) problemWith(p *peer) string {
 		return whyRemoved
 	case !p.hello.Pin.IsZero():
 		return whyPeerPinned
+	case f.cfg.Mode == fromBackup:
+		return f.restoredProblemWith(p)
 	case f.cfg.Mode == Dynamic:
 		return f.dynamicProblemWith(p)
 	case !sameSet(f.cfg.Seeds, p.hello.Seeds):

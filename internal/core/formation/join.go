@@ -103,6 +103,7 @@ func (f *Formation) findSelf(id cluster.ClusterID, r wire.JoinReply) (cluster.Me
 func (f *Formation) finishJoin(via string, id cluster.ClusterID, r wire.JoinReply) {
 	f.d.Stage, f.d.ClusterID, f.d.Founded = wire.InCluster, id, false
 	f.d.Accepted, f.d.Genesis = wire.Ballot{}, nil
+	f.d.Backup = f.backupOf(id)
 	f.finish()
 	f.out.Joined = &r
 	f.out.Events = append(f.out.Events, event.Joined{Cluster: id, Via: via})

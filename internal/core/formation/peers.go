@@ -34,6 +34,7 @@ type peer struct {
 	probed      bool                  // the peer has answered a Probe since its identity or cluster last changed
 	genesis     []byte                // genesis that founded the peer's cluster, checked against hello.ClusterID; nil if unknown
 	sees        []cluster.Incarnation // Dynamic: the incarnations that the peer sees
+	met         []wire.Identity       // the restored nodes that the peer has met
 	namesSelf   bool                  // genesis names this node as a founder
 	attemptNack *wire.Nack            // why the peer refuses to take part in this node's attempt; nil if it doesn't
 
@@ -167,7 +168,9 @@ func (f *Formation) probeAll() {
 }
 
 // needed reports whether the node at p's address may be needed as a founder.
-func (f *Formation) needed(p *peer) bool { return p.configured() || f.cfg.Mode == Dynamic }
+func (f *Formation) needed(p *peer) bool {
+	return p.configured() || f.cfg.Mode == Dynamic || f.cfg.Mode == fromBackup
+}
 
 // retrySilentPeers clears the probe delay of unresponsive addresses when a request arrives,
 // because the sender may have just started at one of them. The argument identifies the
@@ -191,7 +194,7 @@ func (f *Formation) ProbeReply() wire.ProbeReply {
 			known = append(known, p.addr)
 		}
 	}
-	r := wire.ProbeReply{Known: sortedSet(known)}
+	r := wire.ProbeReply{Known: sortedSet(known), Restored: f.d.Met}
 	if f.d.Founded {
 		r.Genesis = f.d.Genesis
 	}

@@ -37,12 +37,16 @@ func (f *Formation) reasons() []event.Reason {
 		return []event.Reason{f.reason(whyRolledBack, nil)}
 	case joins:
 		return []event.Reason{f.explainJoining()}
+	case f.memberOfOtherHistory() != nil:
+		return []event.Reason{f.reason(whyOtherHistory, f.memberOfOtherHistory())}
 	case f.pinned():
 		return f.explainOwnPin()
 	case len(f.clusters()) > 1:
 		return []event.Reason{f.explainTwoClusters()}
 	case f.seesCluster():
 		return f.explainSeenCluster()
+	case f.awaitedRestored() != nil:
+		return []event.Reason{f.explainRestored(*f.awaitedRestored())}
 	case f.cfg.Mode == Single:
 		return []event.Reason{f.reason(whySingleGenesis, nil, "co-founders", f.coFounders())}
 	case f.cfg.Mode == JoinOnly:
@@ -81,6 +85,12 @@ func (f *Formation) explain(x problem) event.Reason {
 			key += ":yet"
 		}
 		return f.reason(key, p, "error", cmp.Or(p.err, "the first request has not finished"))
+	case whyRestoreWaits:
+		return f.reason(key, p, "error", cmp.Or(p.err, "the first request has not finished"))
+	case whyRestoredMissing:
+		return f.explainRestored(x.missing)
+	case whyBackupsDiffer:
+		return f.reason(key, p, "backup", f.d.Backup, "its backup", p.hello.Backup)
 	case whyVersion:
 		if p.refusal != nil {
 			key += ":refused"
@@ -253,7 +263,7 @@ func (f *Formation) explainNotFounded() []event.Reason {
 		return append(reasons, f.explainBlocked())
 	}
 	key := whyWaitCoordinator
-	if f.cfg.Mode == Dynamic {
+	if f.cfg.Mode != Static {
 		key += ":expect"
 	}
 	return append(reasons, founders[0].reason(key, "count", len(founders), "founders", names(identities(founders))))

@@ -116,7 +116,7 @@ func (n *node) member() bool { return n.disk.Stage == wire.InCluster }
 func (n *node) hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, Cluster: n.cfg.Cluster, ClusterID: n.disk.ClusterID,
-		Self: n.cfg.Self, Stage: n.disk.stage(), Seeds: sortedSet(n.cfg.Seeds),
+		Self: n.cfg.Self, Stage: n.disk.stage(), Seeds: sortedSet(n.cfg.Seeds), Backup: n.disk.Backup,
 	}
 	if n.f != nil {
 		h.Pin = n.f.Pinned()
@@ -262,7 +262,7 @@ func (w *world) save(n *node, d Durable) {
 			panic(err)
 		}
 		w.genesis[d.ClusterID] = g
-		if len(g.Founders) < 2 && n.cfg.Mode != Single {
+		if len(g.Founders) < 2 && n.cfg.Mode != Single && d.Backup == "" {
 			w.broken = n.host + " founded alone and was not told to"
 		}
 	}

@@ -53,6 +53,8 @@ type ProbeReply struct {
 	// Sees lists, in sorted order, the nodes that the sender can reach and could found a
 	// cluster with. It is empty if the founders are given by a list of seeds.
 	Sees []cluster.Incarnation `json:"sees,omitempty"`
+	// Restored lists the nodes that the sender has met and that were restored from a backup.
+	Restored []Identity `json:"restored,omitempty"`
 }
 
 // Ballot identifies an attempt to found a cluster. Ballots are ordered by Counter, then by

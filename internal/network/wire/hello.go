@@ -68,6 +68,9 @@ type Hello struct {
 	// directory. The ID comes from the pin file, which is kept outside that directory.
 	Pin   cluster.ClusterID `json:"pin,omitzero"`
 	Token []byte            `json:"token,omitempty"` // see Proof
+	// Backup identifies the backup that the sender was restored from or, for a member, that
+	// its cluster was founded from.
+	Backup string `json:"backup,omitempty"`
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 

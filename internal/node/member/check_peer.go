@@ -13,7 +13,7 @@ import (
 func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
 		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.cfg.Cluster, ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
-		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version,
+		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault,
 	}
 	if len(v.required) > 0 {

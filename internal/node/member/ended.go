@@ -53,6 +53,8 @@ func (m *Member) Refused(r *wire.Refusal) {
 	case r.Code == wire.RefusedRemoved:
 		m.state.ClusterID = r.Member
 		m.Left(r.Index)
+	case r.Code == wire.RefusedGenerationConflict && m.InCluster():
+		m.reformedTwice(r.From)
 	case r.Code == wire.RefusedRolledBack:
 		m.endRolledBack(says)
 	case r.Code == wire.RefusedOldGeneration && m.InCluster():

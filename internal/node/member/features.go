@@ -13,9 +13,10 @@ import (
 var ErrUnsupported = errors.New("the cluster requires a feature that this program does not support")
 
 // Format returns the format version of the state file. Releases that know nothing of
-// features would ignore State.Features, but they refuse version 2.
+// features would ignore State.Features, but they refuse version 2. They would also
+// ignore State.Restored, and serve a cluster of their own on each restored node.
 func (s State) Format() int {
-	if len(s.Features) > 0 {
+	if len(s.Features) > 0 || s.Restored != nil {
 		return 2
 	}
 	return 1

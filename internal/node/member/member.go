@@ -58,6 +58,8 @@ type Member struct {
 	changeReplies    map[uint64]func(wire.ChangeReply)
 	formationReplies map[uint64]func(wire.Response)
 
+	reformProbes []*reformProbe // see checkReform
+
 	ticks      uint64
 	peerAddrs  map[cluster.NodeID]string // addresses from Hellos that are newer than those in the membership
 	runs       peerRuns
@@ -95,7 +97,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 		}
 	} else {
 		m.formation = formation.New(formation.Config{
-			Self: cfg.Self, Cluster: cfg.Cluster, Mode: cfg.Mode, Seeds: cfg.Seeds,
+			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(),
 			Expect: cfg.Expect, Pin: m.pin.ClusterID, PinPath: m.pinPath(), Nonce: cfg.Nonce, TickMillis: int(cfg.Heartbeat.Milliseconds()),
 		}, m.state.Durable)
 	}
@@ -138,7 +140,9 @@ func (m *Member) Tick() {
 	m.ticks++
 	switch {
 	case m.rep != nil:
-		m.rep.Tick()
+		if m.checkReform() {
+			m.rep.Tick()
+		}
 		m.probeUnknown()
 		m.probeOtherClusters()
 	case m.formation != nil:

@@ -15,6 +15,9 @@ import (
 // becomeMember starts Raft from what is on disk. It runs when a member starts, and when a
 // node has founded or joined its cluster.
 func (m *Member) becomeMember() error {
+	if err := m.finishRestore(); err != nil {
+		return err
+	}
 	if err := m.checkDisk(); err != nil {
 		return err
 	}

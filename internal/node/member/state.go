@@ -42,6 +42,8 @@ type State struct {
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
 	Begun bool `json:"begun,omitempty"`
+	// Restored is set from a restore until the node first starts as a member.
+	Restored *Restored `json:"restored,omitempty"`
 	// Hint is the membership at the time when the node was added to its cluster. It is used
 	// until the first snapshot has arrived.
 	Hint *cluster.Membership `json:"hint,omitempty"`
@@ -77,6 +79,9 @@ func (m *Member) load() error {
 		return err
 	}
 	m.runs.saved, m.runs.known = doc.Met, newRuns(doc.Met)
+	if err := m.loadRestored(); err != nil {
+		return err
+	}
 	return m.loadPin()
 }
 

@@ -26,6 +26,7 @@ type View struct {
 
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
+	backup     string            // see [wire.Hello.Backup]
 	peerAddrs  map[cluster.NodeID]string
 	known      runsByID
 	required   cluster.Features // see State.Features
@@ -72,6 +73,7 @@ func (m *Member) publish() {
 	if m.rep != nil {
 		v.Status = m.rep.Status()
 		v.Why, v.Election = slices.Concat(m.whyOtherClusters(), m.rep.Why(), m.whyApproval(&v.Membership)), m.rep.Election()
+		v.Why = append(m.whyReformedTwice(), v.Why...)
 		v.OtherClusters = m.otherClusterAddrs()
 		v.CutOff = m.rep.CutOff()
 		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known
@@ -85,6 +87,7 @@ func (m *Member) publish() {
 	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
 	v.approvalByDefault = m.state.ApprovalByDefault
+	v.backup = m.state.Backup
 	v.Status.LogBytes = m.disk.Log.Size()
 	if m.snapshots.taking {
 		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat

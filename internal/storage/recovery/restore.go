@@ -18,9 +18,11 @@ import (
 
 // RestoreOptions configures [Restore].
 type RestoreOptions struct {
-	FS      fsys.FS // nil: fsys.OS
-	Name    string  // of the member; it must be started with the same name
-	Cluster string  // name of the new cluster
+	FS      fsys.FS  // nil: fsys.OS
+	Name    string   // of the member; it must be started with the same name
+	Cluster string   // name of the new cluster
+	Source  string   // identifies the content of the backup; "": the files that the callback writes do
+	Seeds   []string // see [member.Restored]
 }
 
 // Restored is the result of [Restore].
@@ -29,16 +31,17 @@ type Restored struct {
 	Name      string            `json:"name"`
 	ID        cluster.NodeID    `json:"id"`
 	Cluster   string            `json:"cluster"`
-	ClusterID cluster.ClusterID `json:"cluster_id"`
-	Index     uint64            `json:"index"` // at which the log begins
+	ClusterID cluster.ClusterID `json:"cluster_id"` // applies if no other node is restored
+	Index     uint64            `json:"index"`      // at which the log begins
+	Backup    string            `json:"backup"`     // equal on nodes that can found a cluster together
 }
 
-// Restore creates the data directory of the only member of a new cluster, with the state
+// Restore creates the data directory of a founder of a new cluster, with the state
 // of a backup. The callback must write the state machine's files into an empty directory
 // and return their applied index, which must be at least 2.
 //
-// The cluster gets a new ID, so members of the original cluster are refused. Other nodes join
-// with empty data directories.
+// The cluster gets a new ID, so members of the original cluster are refused. Other nodes are
+// restored from the same backup, or join with empty data directories; see [member.Restored].
 //
 // dir must be empty or missing. No node starts on it before Restore has returned, and it is
 // durable then. The errors are those of package datadir and of write.
@@ -51,13 +54,20 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		var err error
-		if out.Index, err = found(d, raw, write); err != nil {
+		snap, err := found(d, raw, write)
+		if err != nil {
+			return err
+		}
+		out.Index = snap.Index
+		if out.Backup, err = member.BackupID(snap, opt.Source); err != nil {
 			return err
 		}
 		return d.SaveState(member.State{
-			Durable: formation.Durable{Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true},
-			Begun:   true,
+			Durable: formation.Durable{
+				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
+			},
+			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds},
+			Begun:    true,
 		})
 	})
 	out.Dir = dir
@@ -65,39 +75,40 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 }
 
 // found writes the first snapshot and the log of a new cluster, and returns the
-// snapshot's index. raw is the encoded genesis record, which names the first member.
+// snapshot. raw is the encoded genesis record, which names the first member.
 // write is the callback of [Restore].
-func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (uint64, error) {
+func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (*snapshot.Snapshot, error) {
 	g, err := wire.DecodeGenesis(raw)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	snapshots, err := snapshot.Open(d.SnapshotPath(), d.FS())
 	if err != nil {
-		return 0, fmt.Errorf("open snapshots: %w", err)
+		return nil, fmt.Errorf("open snapshots: %w", err)
 	}
 	draft, err := snapshots.Draft()
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer draft.Abort()
 	index, err := write(draft.Dir())
 	switch {
 	case err != nil:
-		return 0, err
+		return nil, err
 	case index <= member.GenesisIndex:
-		return 0, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
+		return nil, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
 	}
 	meta := snapshot.Meta{
 		Index: index, Term: member.GenesisTerm, Membership: g.Membership(wire.GenesisID(raw)),
 		ConfState: &raftpb.ConfState{Voters: []uint64{uint64(g.Founders[0].NodeID)}},
 	}
-	if _, err := draft.Commit(meta); err != nil {
-		return 0, err
+	snap, err := draft.Commit(meta)
+	if err != nil {
+		return nil, err
 	}
 	log, err := raftlog.Open(d.LogPath(), raftlog.Options{FS: d.FS()})
 	if err != nil {
-		return 0, fmt.Errorf("open log: %w", err)
+		return nil, fmt.Errorf("open log: %w", err)
 	}
 	err = log.Append([]raftlog.Batch{{
 		Reset:     &raftlog.Mark{Index: index, Term: meta.Term},
@@ -107,7 +118,7 @@ func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (uint
 		err = cerr
 	}
 	if err != nil {
-		return 0, fmt.Errorf("begin the log: %w", err)
+		return nil, fmt.Errorf("begin the log: %w", err)
 	}
-	return index, nil
+	return snap, nil
 }

@@ -1,0 +1,165 @@
+package formation
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// A restored node holds the data of a backup, which Durable.Backup identifies. An operator
+// may have restored one node, some or all, so the node first has to find out what the
+// others hold. It waits until all its seeds, or Config.Expect nodes, have responded. The
+// restored nodes among them then found the cluster in the usual three rounds. Empty nodes
+// have no data to vote with, so they join afterwards.
+//
+// Empty nodes make no promise, but two groups that share only an empty node must not found
+// two clusters. So every node saves which restored nodes it has met before it responds to
+// them, and lists them in its ProbeReply. The group that asks second learns of the first,
+// and waits for it. For the same reason, an empty node that has met a restored node founds
+// no cluster with other empty nodes.
+
+// recordRestored saves the sender of h in Durable.Met if the sender is a restored node that
+// is in no cluster yet.
+func (f *Formation) recordRestored(h wire.Hello) {
+	if f.done || h.Backup == "" || !h.ClusterID.IsZero() || h.Cluster != f.cfg.Cluster ||
+		sameIncarnation(h.Self, f.cfg.Self) || slices.Contains(f.d.Met, h.Self) {
+		return
+	}
+	met := slices.DeleteFunc(slices.Clone(f.d.Met), func(x wire.Identity) bool {
+		return sameIncarnation(x, h.Self) || x.PeerAddr == h.Self.PeerAddr
+	})
+	if len(met) < maxLearned {
+		f.d.Met, f.dirty = append(met, h.Self), true
+	}
+}
+
+// learnAll adds the addresses of the nodes to the addresses to probe.
+func (f *Formation) learnAll(nodes []wire.Identity) {
+	for _, x := range nodes {
+		f.learn(x.PeerAddr)
+	}
+}
+
+// accountedFor reports whether node x responds, or another node has taken its address.
+func (f *Formation) accountedFor(x wire.Identity) bool {
+	p := f.find(x.PeerAddr)
+	return f.isLive(x) || x.PeerAddr == f.cfg.Self.PeerAddr || p != nil && (p.live || p.self)
+}
+
+// awaitedRestored returns a restored node whose cluster this empty node has to wait for, or
+// nil.
+func (f *Formation) awaitedRestored() *wire.Identity {
+	if f.cfg.Mode == fromBackup || f.cfg.Mode == Single {
+		return nil
+	}
+	for i, x := range f.d.Met {
+		if f.isLive(x) || !f.accountedFor(x) {
+			return &f.d.Met[i]
+		}
+	}
+	return nil
+}
+
+// restoredFounders implements the founders method for a restored node. The founders are all
+// restored nodes that this node or its peers know.
+func (f *Formation) restoredFounders() ([]founder, []problem) {
+	var problems []problem
+	known := slices.Clone(f.d.Met)
+	for p := range f.allPeers() {
+		known = append(known, p.met...)
+		required := p.configured() && f.cfg.Expect == 0
+		switch code := f.problemWith(p); {
+		case code == "":
+		case required && code == whyUnreachable:
+			problems = append(problems, problem{code: whyRestoreWaits, peer: p})
+		case required, p.live:
+			problems = append(problems, problem{code: code, peer: p})
+		case p.unanswered():
+			problems = append(problems, problem{code: whyFirstAnswer, peer: p})
+		}
+	}
+	if len(problems) > 0 {
+		return nil, problems
+	}
+	for _, x := range distinct(known) {
+		if !f.accountedFor(x) {
+			problems = append(problems, problem{code: whyRestoredMissing, missing: x})
+		}
+	}
+	eligible := f.eligible()
+	switch {
+	case len(eligible)+1 < f.cfg.Expect:
+		problems = append(append(problems, f.unavailablePeers()...), problem{code: whyTooFew})
+	case len(f.peers) == 0: // discovery has found nothing so far
+		problems = append(problems, problem{code: whyNoCluster + ":no_address"})
+	}
+	founders := []founder{f.selfFounder()}
+	for _, p := range eligible {
+		if p.hello.Backup != "" {
+			founders = append(founders, founder{addr: p.addr, id: p.hello.Self})
+		}
+	}
+	return f.checkDistinct(founders, problems)
+}
+
+// restoredProblemWith makes the checks of problemWith that apply only to a restored node. It
+// returns a problem code, or "".
+func (f *Formation) restoredProblemWith(p *peer) string {
+	switch {
+	case p.hello.Backup != "" && p.hello.Backup != f.d.Backup:
+		return whyBackupsDiffer
+	case p.hello.Backup == "" && p.hello.Stage == wire.Accepted: // an empty cluster may exist
+		return whyRestoreBlocked
+	case !p.probed: // p.met is not known yet
+		return whyFirstAnswer
+	}
+	return ""
+}
+
+// checkRestoredFounders checks the founders in a Prepare request to a restored node. They
+// must be the founders that this node would choose, because its seeds may differ from the
+// coordinator's. It returns a refusal code and an explanation, or empty strings.
+func (f *Formation) checkRestoredFounders(proposed []wire.Identity) (code, why string) {
+	founders, problems := f.restoredFounders()
+	switch {
+	case len(problems) > 0:
+		return codeRestored, f.explain(problems[0]).Text
+	case !slices.EqualFunc(proposed, founders, sameFounder):
+		return codeRestored, "the cluster is founded by the nodes that were restored from a snapshot: " +
+			names(identities(founders))
+	}
+	return "", ""
+}
+
+// backupOf returns the backup from which a cluster was founded, or "". Members that run an
+// earlier release don't report it, so one report is enough.
+func (f *Formation) backupOf(id cluster.ClusterID) string {
+	if p := f.findPeer(func(p *peer) bool { return p.hello.ClusterID == id && p.hello.Backup != "" }); p != nil {
+		return p.hello.Backup
+	}
+	return ""
+}
+
+// memberOfOtherHistory returns a responding member of a cluster that was not founded from
+// this node's backup, or nil. A restored node doesn't join such a cluster: it would
+// discard the data that the operator wants back.
+func (f *Formation) memberOfOtherHistory() *peer {
+	if f.cfg.Mode != fromBackup {
+		return nil
+	}
+	return f.findPeer(func(p *peer) bool {
+		return p.live && p.inCluster(f.cfg.Cluster) && f.backupOf(p.hello.ClusterID) != f.d.Backup
+	})
+}
+
+// explainRestored explains that this node waits for the restored node x.
+func (f *Formation) explainRestored(x wire.Identity) event.Reason {
+	key := whyRestoredMissing
+	if f.isLive(x) {
+		key = whyWaitRestored
+	}
+	return founder{addr: x.PeerAddr, id: x}.reason(key, "node", fmt.Sprintf("%s at %s", x.Name, x.PeerAddr))
+}

@@ -1,0 +1,130 @@
+package member
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+)
+
+// Restored is the state of a node between its restore from a backup and its first start as
+// a member.
+//
+// A restore writes the directory of a cluster with one member. That cluster is provisional,
+// because the same backup may have been restored on other nodes. If the node has peers,
+// package formation decides which cluster it belongs to.
+type Restored struct {
+	Genesis []byte   `json:"genesis"`         // of the provisional cluster
+	Seeds   []string `json:"seeds,omitempty"` // used if the node is started without seeds or discovery
+}
+
+// BackupID returns the value of [formation.Durable.Backup] for a restored snapshot. source
+// identifies the content; if it is "", the snapshot's files are read instead.
+func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
+	if source == "" {
+		digest, err := snap.Digest()
+		if err != nil {
+			return "", err
+		}
+		source = string(digest)
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", snap.Index, source))
+	return hex.EncodeToString(sum[:12]), nil
+}
+
+// loadRestored takes a restored node out of its provisional cluster if the node has peers to
+// ask. It changes only the state in memory.
+func (m *Member) loadRestored() error {
+	if err := m.recognizeEarlierRestore(); err != nil || m.state.Restored == nil {
+		return err
+	}
+	if m.cfg.Mode == formation.Single || m.cfg.Mode == formation.Static && len(m.cfg.Seeds) == 0 {
+		m.cfg.Mode = formation.Single
+		if seeds := m.state.Restored.Seeds; len(seeds) > 0 {
+			m.cfg.Mode, m.cfg.Seeds = formation.Static, seeds
+		}
+	}
+	if m.state.Begun && m.cfg.Mode != formation.Single {
+		m.state.Durable, m.state.Begun = formation.Durable{Backup: m.state.Backup}, false
+	}
+	if joined := m.state.Stage == wire.InCluster && !m.state.Founded; !joined && m.disk.Snapshots.Newest() == nil {
+		return fmt.Errorf("%w: the restored snapshot is gone; delete the directory and restore it again", ErrCorrupt)
+	}
+	return nil
+}
+
+// recognizeEarlierRestore sets State.Restored if an earlier release has restored the
+// directory and the node has not run since. Only such a founder has data before its first
+// election.
+func (m *Member) recognizeEarlierRestore() (err error) {
+	s, snap := &m.state, m.disk.Snapshots.Newest()
+	if s.Backup != "" || !s.Founded || s.Reform != nil || snap == nil || snap.Index == GenesisIndex ||
+		snap.Term != GenesisTerm || m.disk.Log.HardState().GetTerm() != GenesisTerm {
+		return nil
+	}
+	s.Restored = &Restored{Genesis: s.Genesis}
+	s.Backup, err = BackupID(snap, "")
+	return err
+}
+
+// provisionalGenesis returns [Restored.Genesis], or nil if the node was not restored.
+func (s *State) provisionalGenesis() []byte {
+	if s.Restored == nil {
+		return nil
+	}
+	return s.Restored.Genesis
+}
+
+// finishRestore adapts the snapshot and the log of a restored node to the cluster that the
+// node has founded or joined. It can be repeated after a crash, because Raft starts only
+// after State.Restored is cleared on disk.
+func (m *Member) finishRestore() error {
+	if m.state.Restored == nil {
+		return nil
+	}
+	adapt := m.dropRestored
+	if m.state.Founded {
+		adapt = m.recordFounders
+	}
+	if err := adapt(); err != nil {
+		return fmt.Errorf("finish the restore: %w", err)
+	}
+	next := m.state
+	next.Restored, next.Begun = nil, next.Founded
+	if err := m.disk.State.SaveState(next); err != nil {
+		return err
+	}
+	m.state = next
+	return nil
+}
+
+// recordFounders makes the founders the voters of the restored snapshot.
+func (m *Member) recordFounders() error {
+	g, err := wire.DecodeGenesis(m.state.Genesis)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	conf := &raftpb.ConfState{}
+	for _, f := range g.Founders {
+		conf.Voters = append(conf.Voters, uint64(f.NodeID))
+	}
+	return m.disk.Snapshots.SetMembers(m.disk.Snapshots.Newest(), conf, g.Membership(m.state.ClusterID))
+}
+
+// dropRestored empties the log and deletes the restored snapshot, so that the node starts like
+// any other new member. Nothing is lost: a quorum of a cluster that was founded from the same
+// backup has added the node.
+func (m *Member) dropRestored() error {
+	m.runtime.Warn("this node takes the current data of the cluster instead of the restored data",
+		errors.New("a cluster that was founded from the same snapshot is already running"))
+	if err := beginLog(m.disk.Log, 0, 0, hardState(0, 0)); err != nil {
+		return err
+	}
+	return m.disk.Snapshots.Clear()
+}
