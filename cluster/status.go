@@ -48,7 +48,7 @@ type MemberStatus struct {
 	Member
 	Match     uint64 `json:"match"`                    // last index known to be on its disk; set on the leader only
 	Applied   uint64 `json:"applied"`                  // set only for the member itself
-	Active    bool   `json:"active"`                   // whether it responded within an election timeout; set on the leader only
+	Active    bool   `json:"active"`                   // whether it responds and, as a voter, makes progress; set on the leader only
 	Connected bool   `json:"connected"`                // always true for the member itself
 	Err       string `json:"err,omitempty"`            // why it is not connected
 	Progress  string `json:"progress,omitempty"`       // probe, replicate or snapshot; set on the leader only
@@ -60,6 +60,13 @@ type MemberStatus struct {
 	// these values for all members; a follower has only its own.
 	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
 	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
+
+	// Inactive is how long the member has not responded or made no progress, in milliseconds.
+	// It is set on the leader only, and is 0 if the member is Active.
+	Inactive int64 `json:"inactive_ms,omitempty"`
+	// DueToVote is set for a learner that takes the place of a removed or wiped voter as soon as
+	// it has caught up. Until then, stopping another voter may cost the quorum.
+	DueToVote bool `json:"due_to_vote,omitempty"`
 }
 
 // Traffic counts what this node exchanged with one other member.

@@ -34,6 +34,9 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = s.checkRead(r.Context(), serializable)
 	}
+	if err == nil && !serializable {
+		err = s.checkVote()
+	}
 	if err != nil {
 		s.metrics.HealthFailures.Add(1)
 		writeJSON(w, http.StatusServiceUnavailable, Health{Health: "false", Reason: err.Error()})
@@ -69,6 +72,7 @@ func (s *Server) readyChecks() []check {
 		{"serializable_read", func(ctx context.Context) error { return s.checkRead(ctx, true) }},
 		{"linearizable_read", func(ctx context.Context) error { return s.checkRead(ctx, false) }},
 		{"disk", func(context.Context) error { return s.checkDisk() }},
+		{"vote", func(context.Context) error { return s.checkVote() }},
 	}
 }
 
@@ -91,6 +95,16 @@ func (s *Server) checkDisk() error {
 		return fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled))
 	case self.ApplyStalled > 0:
 		return fmt.Errorf("the store has been stalled for %s", event.Span(self.ApplyStalled))
+	}
+	return nil
+}
+
+// checkVote returns an error while this member replaces a voter, and has not been promoted yet.
+// An operator who saw it healthy would stop the next member, and the cluster would lose its quorum.
+func (s *Server) checkVote() error {
+	st := s.node.Status()
+	if self, _ := st.Member(st.Self.ID); self.DueToVote || st.Joint && self.Replaces != 0 {
+		return errors.New("this member replaces a voter, and doesn't vote yet")
 	}
 	return nil
 }

@@ -60,6 +60,9 @@ type MemberLine struct {
 	// to the member or the leader. See cluster.MemberStatus.
 	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
 	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
+
+	// Inactive is for how many milliseconds the leader has seen no response or no progress.
+	Inactive int64 `json:"inactive_ms,omitempty"`
 }
 
 // WhyAnswer is the response to GET /v1/why. The last four fields are set only with
@@ -197,7 +200,7 @@ func merge(st *cluster.Status, views []*cluster.Status, errs []error) ClusterSta
 		}
 		if p, ok := leader.Member(m.ID); ok {
 			line.Match, line.Progress, line.Sent, line.Total = p.Match, p.Progress, p.Sent, p.Total
-			line.DiskStalled, line.ApplyStalled = p.DiskStalled, p.ApplyStalled
+			line.DiskStalled, line.ApplyStalled, line.Inactive = p.DiskStalled, p.ApplyStalled, p.Inactive
 		}
 		if v := views[i]; v != nil {
 			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes

@@ -91,6 +91,8 @@ func memberNotes(m server.MemberLine, replacement string) string {
 		notes = append(notes, fmt.Sprintf("receives a snapshot: %s of %s", event.Bytes(m.Sent), event.Bytes(m.Total)))
 	} else if m.Err != "" {
 		notes = append(notes, m.Err)
+	} else if m.Inactive > 0 && m.DiskStalled == 0 {
+		notes = append(notes, "has not followed the leader for "+event.Span(m.Inactive))
 	}
 	return strings.Join(notes, "; ")
 }

@@ -3,6 +3,7 @@ package diagnose
 // parts holds the reusable phrases that can be inserted into message templates.
 var parts = map[Part]string{
 	"absent:silent":  "has not responded for {silent}",
+	"absent:stuck":   "has stored no log entry for {silent}",
 	"absent:stalled": "has had a stalled disk for {silent}",
 
 	"substitute:none":  "no learner is ready to take its place",
@@ -27,6 +28,7 @@ var adviceParts = map[Part]string{
 	"first:leader": "nothing can be done about this without a leader: follow the advice for the missing leader first",
 
 	"again:start":  "start it again",
+	"again:stuck":  "wait if {name} is receiving a snapshot; otherwise repair its disk, or the network from the leader to it",
 	"again:repair": "repair the disk of {name}",
 
 	"start:down":    "start the voters that are down: {down}",

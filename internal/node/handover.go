@@ -16,6 +16,7 @@ import (
 // returns when that is done, has failed, or ctx ends. Failures are only logged,
 // because the node can stop anyway.
 func (n *Node) HandOver(ctx context.Context) {
+	n.awaitPromotion(ctx)
 	var steps []wire.Step
 	for ctx.Err() == nil && n.leads(n.live.view.Load()) {
 		steps, _ = onLoop(ctx, n, n.m.StandDown) // empty if ctx has ended
@@ -30,6 +31,20 @@ func (n *Node) HandOver(ctx context.Context) {
 		cancel()
 	}
 	n.standDown(ctx, steps)
+}
+
+// awaitPromotion waits while a connected learner is due to vote, for at most two election
+// timeouts. If this voter stopped first, the others might lack the quorum to promote it.
+func (n *Node) awaitPromotion(ctx context.Context) {
+	due := func() bool {
+		s := n.Status()
+		return s.Self.Role == cluster.Voter &&
+			slices.ContainsFunc(s.Members, func(m cluster.MemberStatus) bool { return m.DueToVote && m.Connected })
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+	defer cancel()
+	// A joint configuration still needs a quorum of the old voters. After an error the node stops anyway.
+	_ = n.wait(ctx, func(v *member.View) bool { return v.Status.Leader == 0 || !v.Status.Joint && !due() })
 }
 
 // standDown makes a learner a voter in place of this node. steps is the change that this node

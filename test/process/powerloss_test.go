@@ -148,8 +148,10 @@ func agree(t *testing.T, ms []*member) {
 			case shown != first:
 				return false
 			}
-			if votes%2 == 0 {
-				t.Fatalf("%s shows an even number of voters: %v", m.name, lines)
+			// Only the removal of n5 may leave an even number.
+			n5Votes := slices.ContainsFunc(s.Members, func(x cluster.MemberStatus) bool { return x.Name == "n5" && x.Role == cluster.Voter })
+			if votes < 3 || votes == 4 && n5Votes {
+				t.Fatalf("%s shows the wrong number of voters: %v", m.name, lines)
 			}
 		}
 		return true

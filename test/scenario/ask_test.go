@@ -81,6 +81,10 @@ func TestAsk(t *testing.T) {
 		if _, sent, err := s.tr.Ask(ctx, stopped, []byte("hi")); sent || err == nil {
 			t.Errorf("a stranger asked: sent %v, %v", sent, err)
 		}
+		c.Until(ctx, "the leader can do without n3", func() bool {
+			m, _ := c.Leader(ctx).Status().Member(stopped)
+			return m.Active
+		})
 		if err := n1.RemoveBelowFloor(ctx, id(n3)); err != nil {
 			t.Fatal(err)
 		}

@@ -221,8 +221,8 @@ func TestRemoveLeaderSelfLastVoter(t *testing.T) {
 	})
 }
 
-// TestLeaveRefused checks that the last member that can serve may not leave,
-// and may not be removed, while the other members are down. It goes on serving.
+// TestLeaveRefused checks that a member that the quorum needs may not leave,
+// and may not be removed, while another member is down. It goes on serving.
 func TestLeaveRefused(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -231,17 +231,15 @@ func TestLeaveRefused(t *testing.T) {
 		c.Crash(down.Name)
 		time.Sleep(2 * time.Second)
 		goes := follower(ctx, c)
-		if err := goes.LeaveBelowFloor(ctx); err != nil {
-			t.Errorf("one of two live members leaves: %v", err)
+		if err := goes.LeaveBelowFloor(ctx); !errors.Is(err, muster.ErrRefused) {
+			t.Errorf("one of two live members leaves: %v, want %v", err, muster.ErrRefused)
 		}
-		waitStopped(t, goes)
-		c.Crash(goes.Name)
 		last := c.Leader(ctx)
 		if err := last.LeaveBelowFloor(within(t, 5*time.Second)); !errors.Is(err, muster.ErrRefused) {
-			t.Errorf("the last member that can serve leaves: %v, want %v", err, muster.ErrRefused)
+			t.Errorf("the leader leaves: %v, want %v", err, muster.ErrRefused)
 		}
 		if err := last.RemoveBelowFloor(within(t, 5*time.Second), id(last)); !errors.Is(err, muster.ErrRefused) {
-			t.Errorf("the last member that can serve is removed: %v, want %v", err, muster.ErrRefused)
+			t.Errorf("the leader is removed: %v, want %v", err, muster.ErrRefused)
 		}
 		propose(t, last, "a")
 		c.Start(down.Name)

@@ -10,15 +10,18 @@
 //
 // # Rules
 //
-//   - The planner aims at an odd number of voters, see [Target]. All other members
-//     are learners on standby.
-//   - It never makes the number of voters even, so one voter becomes three in one
-//     change, and three become five. A cluster that was founded with two voters
-//     keeps them until there is a third member: one voter alone would be no safer.
+//   - The planner promotes learners until there are [Target] voters, an odd number.
+//     So one voter becomes three in one change, and three become five. All other
+//     members are learners on standby.
+//   - Durability comes before an odd number. A removal takes only the vote of the
+//     removed member, and may leave two or four voters. They survive no more
+//     failures than one or three, but store each write on one more disk.
 //   - It promotes a learner only if the learner has caught up (Raft thesis, section
 //     4.2.1) and has responded for a while, and if the previous voters are a
 //     majority even if the new one fails at once. From one voter to three that is
 //     impossible, and there one of the two new voters may fail.
+//     A learner that fills a vacancy is promoted as soon as it has caught up
+//     (vacancy.go).
 //   - It never demotes the leader.
 //   - It never goes below the minimum number of voters.
 //   - The same state gives the same change. If nothing changes from outside, the

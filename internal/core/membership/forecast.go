@@ -107,6 +107,7 @@ func (x *simulation) apply(c Change, why Why) {
 	}
 	x.steps, x.prefix = append(x.steps, step), ""
 	x.Members = slices.DeleteFunc(x.Members, func(m MemberState) bool { return slices.Contains(c.Remove, m.Member.ID) })
+	x.Removed = slices.Concat(x.Removed, c.Remove)
 	for i := range x.Members {
 		switch m := &x.Members[i].Member; {
 		case slices.Contains(c.Promote, m.ID):
@@ -162,6 +163,9 @@ func (x *simulation) advance() bool {
 			until(m.ActiveTicks, x.policy.StabilityTicks)
 		case learner:
 			until(m.SilentTicks, x.policy.RemoveTicks)
+			if slices.ContainsFunc(x.Members, func(o MemberState) bool { return replaces(o, m) }) {
+				until(m.SilentTicks, x.policy.DeadTicks)
+			}
 			if m.Unseen {
 				until(m.SilentTicks, x.policy.LearnerExpiryTicks)
 			}

@@ -2,12 +2,38 @@ package membership
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/cluster"
 )
 
 // A node that lost its disk comes back with a new identity and the same name. The
 // old and the new member are a pair, and at most one of them is a voter.
+//
+// A name proves nothing, though: a second node may have been given it by mistake. The old
+// disk is known to be gone only if the new member runs at the old member's address. Otherwise
+// the old member is treated like any silent member. It keeps its vote until dead-after, and
+// can return until remove-after.
+
+// AtAddressOf reports whether m runs at the address of the member old, or at the address to
+// which an operator has said that old will move.
+func AtAddressOf(m, old cluster.Member) bool {
+	return strings.EqualFold(m.PeerAddr, old.PeerAddr) || old.MovesTo != "" && strings.EqualFold(m.PeerAddr, old.MovesTo)
+}
+
+// wiped reports whether the member m shows that the disk of the member old is gone.
+func wiped(old, m MemberState) bool { return replaces(m, old) && AtAddressOf(m.Member, old.Member) }
+
+// mayReplace reports whether m has the name of the member old, and may take its place now.
+func (v *view) mayReplace(m, old MemberState) bool {
+	return !old.Active && wiped(old, m) || replaces(m, old) && v.isDead(old)
+}
+
+// awaitsDeadAfter reports whether m has the name of a member that it may not replace yet.
+func (v *view) awaitsDeadAfter(m MemberState) bool {
+	old, ok := find(v.Members, m.Member.Replaces)
+	return ok && !v.mayReplace(m, old)
+}
 
 // replaces reports whether a is the same node as b, with a new disk.
 func replaces(a, b MemberState) bool {
@@ -28,24 +54,33 @@ func blockedByPair(ms []MemberState, m MemberState, besides cluster.NodeID) bool
 	})
 }
 
+// blockedByPair is like the function blockedByPair, but a new member is not blocked by an old
+// member that is a dead learner. That learner may be listed until remove-after.
+func (v *view) blockedByPair(m MemberState, besides cluster.NodeID) bool {
+	if old, ok := find(v.learners, m.Member.Replaces); ok && v.isDead(old) {
+		m.Member.Replaces = 0
+	}
+	return blockedByPair(v.Members, m, besides)
+}
+
 // substitutes returns the learners that are ready to be promoted in place of the given
 // voter.
 func (v *view) substitutes(out MemberState) []MemberState {
 	return slices.DeleteFunc(slices.Clone(v.learners), func(m MemberState) bool {
-		return v.promotionBlocker(m) != "" || blockedByPair(v.Members, m, out.Member.ID)
+		return v.promotionBlocker(m) != "" || v.blockedByPair(m, out.Member.ID)
 	})
 }
 
 // replacementReady reports whether voter m is unresponsive, and its node has rejoined
 // with a new disk as a learner that is ready for promotion.
 func (v *view) replacementReady(m MemberState) bool {
-	return !m.Active && slices.ContainsFunc(v.substitutes(m), func(s MemberState) bool { return replaces(s, m) })
+	return !m.Active && slices.ContainsFunc(v.substitutes(m), func(s MemberState) bool { return wiped(m, s) })
 }
 
 // replacementOf returns the new member that m's node became when it rejoined after losing
 // its disk. It returns false if there is no such member, or if that member is not active.
 func (v *view) replacementOf(m MemberState) (MemberState, bool) {
-	return first(v.Members, func(o MemberState) bool { return o.Active && replaces(o, m) })
+	return first(v.Members, func(o MemberState) bool { return o.Active && wiped(m, o) })
 }
 
 // activePartner returns the member that blocks the promotion of learner m because it

@@ -55,7 +55,7 @@ func TestPlanIsSafe(t *testing.T) {
 		}
 	}
 	for _, code := range []string{codePromoting, codeDemoting, codeDemotingDead, codeReplacing, codeSwapping, codeSpreading, codeRemovingWiped, codeRemovingDead,
-		codeExpired, codeLeaderZone, codeKeptForFloor, codeZoneHalf, codeSpreadQuorum, codeReplacesLiving, codeRemovalWaits, codeLeaderZoneWaits, codeLeaderZoneEmpty} {
+		codeStuckVoter, codeExpired, codeLeaderZone, codeKeptForFloor, codeZoneHalf, codeSpreadQuorum, codeReplacesLiving, codeRemovalWaits, codeLeaderZoneWaits, codeLeaderZoneEmpty} {
 		if kinds[code] == 0 {
 			t.Errorf("%s never came: the test tries too little", code)
 		}
@@ -95,7 +95,7 @@ func restless(s State, p Policy, why Why) string {
 	switch n := len(v.voters); {
 	case n < v.target && len(spare) >= 1+n%2 && keepsQuorum(v.voters, 1+n%2):
 		return "voters are missing, and learners are ready"
-	case n > 2 && n > v.target && n-1-n%2 >= v.minVoters:
+	case n > 2 && n > v.target && n-1-n%2 >= v.minVoters && (len(s.Removed) == 0 || n >= v.policy.TargetVoters):
 		return "there are too many voters"
 	case p.MinVoters > 0 && len(v.dead()) >= 2 && n-2 >= p.MinVoters:
 		return "two dead count against the quorum"

@@ -9,10 +9,9 @@ import (
 )
 
 // PlanRemove returns the change that removes a member, because it leaves or because
-// an operator requests it. If the member is a voter, the change also promotes or
-// demotes others, so that the number of voters is odd and as close to the target as
-// possible. If the removal is refused, PlanRemove returns the reason and an empty
-// change.
+// an operator requests it. If the member is a voter, the change also promotes
+// learners that are ready. It demotes no other voter. If the removal is refused,
+// PlanRemove returns the reason and an empty change.
 //
 // belowMinimum allows fewer voters than the policy's minimum.
 //
@@ -35,50 +34,39 @@ func PlanRemove(s State, p Policy, id cluster.NodeID, belowMinimum bool) (Change
 }
 
 // removeVoter returns the change that removes the given voter, or the reason for
-// refusing it. To make the number of voters odd, it promotes as many learners as the
-// target allows, or else demotes a voter.
+// refusing it.
 func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
-	kept := without(v.voters, []MemberState{gone})
-	target := Target(countMembers(without(v.Members, []MemberState{gone})), v.policy)
+	kept, rest := without(v.voters, []MemberState{gone}), without(v.Members, []MemberState{gone})
+	members := countMembers(rest)
+	want := max(Target(members, v.policy), min(len(v.voters), members, v.maxVoters()))
 	ready := v.substitutes(gone)
-	most := min(len(ready), max(0, target-len(kept)))
-	if len(kept)+most == 0 {
+	n := min(len(ready), max(0, want-len(kept)))
+	for n > 0 && !mayPromoteInRemoval(kept, n) {
+		n--
+	}
+	switch left := len(kept) + n; {
+	case left == 0:
 		return v.refuse(gone, codeLastVoter)
+	case n == 0 && !keepsQuorum(kept, 0):
+		return v.refuse(gone, codeQuorum+":remove", "active", countActive(kept), "voters", len(kept))
+	case left == 1 && len(v.voters) == 2 && want > 1:
+		// A single voter is not given a second one, so the learner would be left without a
+		// vote, and writes would be acknowledged by one disk.
+		return v.refuse(gone, codeLastVoter+":second")
+	case left < min(v.minVoters, len(v.voters)):
+		return v.refuse(gone, codeBelowFloor, "left", left)
 	}
-	left := 0 // highest possible number of voters afterwards
-	for _, n := range []int{most, most - 1, 0} {
-		if n < 0 || n > 0 && (len(kept)+n)%2 == 0 {
-			continue
-		}
-		surplus := len(kept) + n - target
-		if surplus <= 0 {
-			surplus = 1 - (len(kept)+n)%2 // so that an odd number is left
-		}
-		zones := countZoneVotes(kept)
-		demoted := zones.pickDemoted(kept, v.Leader, surplus)
-		stay := without(kept, demoted)
-		if len(stay)+n == 0 || !keepsQuorum(stay, n) {
-			continue
-		}
-		if left = max(left, len(stay)+n); len(stay)+n >= min(v.minVoters, len(v.voters)) {
-			return Change{Promote: ids(zones.pickPromoted(ready, n)), Demote: ids(demoted), Remove: []cluster.NodeID{gone.Member.ID}}, nil
-		}
-	}
-	if left > 0 {
-		return v.refuseBelowMinimum(gone, left)
-	}
-	return v.refuse(gone, codeQuorum+":remove", "active", countActive(kept), "voters", len(kept))
+	promoted := countZoneVotes(kept).pickPromoted(ready, n)
+	return Change{Promote: ids(promoted), Remove: []cluster.NodeID{gone.Member.ID}}, nil
 }
 
-// refuseBelowMinimum returns the refusal for a removal that would leave fewer than the
-// minimum number of voters. Its arguments are the voter to remove and the number of
-// voters that would remain.
-func (v *view) refuseBelowMinimum(gone MemberState, left int) (Change, *event.Reason) {
-	setting := "target-voters"
-	if v.policy.MinVoters > 0 {
-		setting = "floor"
+// mayPromoteInRemoval reports whether n learners may join the voters that a removal keeps.
+// One learner takes the place of the removed voter. More must make the number of voters odd.
+func mayPromoteInRemoval(kept []MemberState, n int) bool {
+	if len(kept) == 1 && n == 1 {
+		return true // two voters survive no failure, before the change or after it
 	}
-	return v.refuse(gone, codeBelowFloor, "left", left, "setting", setting)
+	return (n == 1 || (len(kept)+n)%2 == 1) && keepsQuorum(kept, n)
 }
 
 // findForChange returns the member for which a change is requested, or the reason

@@ -53,15 +53,14 @@ func (v *view) bestReplacement(zones zoneVotes, used []MemberState) (best swap, 
 	return best, found
 }
 
-// demoteDead demotes dead voters that no learner can replace, if the minimum number of
-// voters allows it. It demotes them in pairs, so that the number of voters stays odd.
-// For example, demoting two dead voters out of five lowers the quorum from three to
-// two.
+// demoteDead demotes dead voters that no learner can replace, if the operator has set a
+// minimum number of voters that allows it. It leaves an odd number of voters. For example,
+// demoting two dead voters out of five lowers the quorum from three to two.
 func (v *view) demoteDead() (Change, Why) {
 	dead := v.dead()
 	n := min(len(dead), len(v.voters)-v.minVoters)
 	n -= (len(v.voters) - n + 1) % 2 // so that an odd number is left
-	if n <= 0 {
+	if n <= 0 || v.policy.MinVoters == 0 {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickDemoted(dead, v.Leader, n)
@@ -71,7 +70,7 @@ func (v *view) demoteDead() (Change, Why) {
 // whySwap explains why a learner replaces a voter, with one reason for each of them.
 func (v *view) whySwap(s swap) Why {
 	code := codeReplacing
-	if replaces(s.in, s.out) {
+	if wiped(s.out, s.in) {
 		code = codeSwapping
 	}
 	return Why{

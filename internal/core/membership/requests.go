@@ -42,7 +42,7 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	}
 	code := v.promotionBlocker(m)
 	if code == "" {
-		if code = v.learnerCode(m, Change{}); code != codeQuorum && code != codeReplacesLiving {
+		if code = v.learnerCode(m, Change{}); code != codeQuorum && !strings.HasPrefix(code, codeReplacesLiving) {
 			return Change{}, nil
 		}
 	}

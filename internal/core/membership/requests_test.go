@@ -121,3 +121,32 @@ func fewest(s State, p Policy, id cluster.NodeID) int {
 	}
 	return best
 }
+
+// TestRemovalCostsAtMostOneVote removes the members of a healthy cluster one by one. Neither
+// the removal nor the changes that follow it take the vote of a member that the policy wants.
+func TestRemovalCostsAtMostOneVote(t *testing.T) {
+	for _, target := range []int{3, 5, 7} {
+		for floor := range target + 1 {
+			s, p := State{Leader: 1}, Policy{TargetVoters: target, MinVoters: floor}
+			for i := range 9 {
+				m := cluster.Member{ID: cluster.NodeID(i + 1), Role: cluster.Learner}
+				if i < target {
+					m.Role = cluster.Voter
+				}
+				s.Members = append(s.Members, MemberState{Member: m, Active: true, ActiveTicks: 100, CaughtUp: true})
+			}
+			for len(s.Members) > 1 {
+				c, why := PlanRemove(s, p, s.Members[1].Member.ID, true)
+				if why != nil {
+					t.Fatalf("%s\n%s", why.Text, described(s, p))
+				}
+				for ; !c.Empty(); c, _ = Plan(s, p) {
+					s = apply(s, c)
+					if got, want := len(newView(s, p).voters), min(target, len(s.Members)); got != want {
+						t.Fatalf("%s leaves %d voters, want %d\n%s", c.words(), got, want, described(s, p))
+					}
+				}
+			}
+		}
+	}
+}

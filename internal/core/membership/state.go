@@ -22,7 +22,7 @@ type State struct {
 type MemberState struct {
 	Member       cluster.Member
 	Match        uint64 // highest log index known to be on the member's disk
-	Active       bool   // the member has responded within an election timeout
+	Active       bool   // the member has responded within an election timeout; see also Stalled and Stuck
 	ActiveTicks  int    // how long it has responded without interruption
 	SilentTicks  int    // how long it has not responded, as far as this leader knows; 0 if Active
 	CaughtUp     bool   // its last catch-up round took less than an election timeout
@@ -38,6 +38,10 @@ type MemberState struct {
 	// ApplyStalled is set if the member's state machine hangs or did recently. The
 	// member then doesn't become the leader.
 	ApplyStalled bool
+	// Stuck is set if a voter responds, but has long stored none of the entries that
+	// it lacks. It can't help to commit an entry, so Active is false, and SilentTicks
+	// is the time without progress.
+	Stuck bool
 }
 
 // view is a State with the policy and with values derived from both.
@@ -91,7 +95,7 @@ func (v *view) promotionBlocker(m MemberState) string {
 		return codeSnapshotting
 	case !m.CaughtUp:
 		return codeCatchingUp
-	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks:
+	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m):
 		return codeNotStable
 	case m.Member.Wanted == cluster.Learner:
 		return codeAnnounced

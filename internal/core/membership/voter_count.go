@@ -15,10 +15,26 @@ func (v *view) promoteMissing() (Change, Why) {
 // of voters is odd afterwards.
 func (v *view) promotionStep() int { return 1 + len(v.voters)%2 }
 
-// demoteSurplus demotes all voters above the target in one change. A cluster with two
-// voters keeps both, because one voter alone would be no safer.
+// maxVoters returns the number of voters that the policy wants if there are enough members.
+func (v *view) maxVoters() int {
+	return max(Target(v.policy.TargetVoters, v.policy), v.policy.MinVoters)
+}
+
+// hasSurplus reports whether there are more voters than the operator has asked for.
+//
+// The target falls when a member is removed, but that doesn't make another voter surplus:
+// without it, writes would be stored on fewer disks than before. Only in a cluster that was
+// founded with an even number does a voter become a standby. Two voters always stay two.
+func (v *view) hasSurplus() bool {
+	if len(v.voters) <= max(2, v.target) {
+		return false
+	}
+	return len(v.Removed) == 0 || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
+}
+
+// demoteSurplus demotes all surplus voters in one change.
 func (v *view) demoteSurplus() (Change, Why) {
-	if len(v.voters) <= 2 {
+	if !v.hasSurplus() {
 		return Change{}, nil
 	}
 	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd

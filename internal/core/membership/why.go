@@ -39,6 +39,7 @@ const (
 	// Problems of voters.
 	codeSilentVoter  = "voter_silent"
 	codeStalledVoter = "voter_stalled"
+	codeStuckVoter   = "voter_stuck"
 	codeWiped        = "voter_wiped"
 	codeNoStandby    = "no_standby"
 	codeKeptForFloor = "kept_for_floor"
@@ -100,7 +101,7 @@ func (v *view) whyUnchanged(c Change) Why {
 
 // learnerCode returns the code of the reason why m is still a learner after the change c.
 func (v *view) learnerCode(m MemberState, c Change) string {
-	tooFew, paired := len(v.voters) < v.target, blockedByPair(v.Members, m, 0)
+	tooFew, paired := len(v.voters) < v.target, v.blockedByPair(m, 0)
 	unready, keptLearner := v.promotionBlocker(m), m.Member.Wanted == cluster.Learner
 	_, partnerActive := v.activePartner(m)
 	switch {
@@ -114,6 +115,8 @@ func (v *view) learnerCode(m MemberState, c Change) string {
 		return codeAnnounced
 	case unready != "" && (tooFew || paired || len(v.dead()) > len(c.Demote)):
 		return unready
+	case paired && v.awaitsDeadAfter(m):
+		return codeReplacesLiving + ":silent"
 	case paired, tooFew && !c.Empty() && v.target-len(v.voters) > len(c.Promote):
 		return codeNext
 	case tooFew && c.Empty() && !keepsQuorum(v.voters, v.promotionStep()):
@@ -130,18 +133,20 @@ func (v *view) learnerCode(m MemberState, c Change) string {
 
 // voterCode returns the code of the problem that the voter m has, or "".
 func (v *view) voterCode(m MemberState) string {
-	_, wiped := v.replacementOf(m)
+	_, replaced := v.replacementOf(m)
 	switch {
 	case m.Active && !m.Stalled:
 		return ""
 	case m.Active:
 		return codeStalledVoter
-	case wiped:
+	case replaced:
 		return codeWiped
 	case v.isDead(m):
 		return codeNoStandby
 	case m.Stalled:
 		return codeStalledVoter
+	case m.Stuck:
+		return codeStuckVoter
 	}
 	return codeSilentVoter
 }
@@ -149,7 +154,7 @@ func (v *view) voterCode(m MemberState) string {
 // keptForMinimum returns how many voters above the target are kept only because of the minimum
 // number of voters.
 func (v *view) keptForMinimum() int {
-	if v.minVoters <= v.target || len(v.voters) <= 2 {
+	if v.minVoters <= v.target || !v.hasSurplus() {
 		return 0
 	}
 	return max(0, len(v.voters)-v.target)
@@ -193,7 +198,10 @@ func (v *view) reason(m MemberState, code string) event.Reason {
 	other, _ := v.replacementOf(m)
 	switch code {
 	case codeNotActive:
+		namesake, shared := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
 		switch {
+		case shared:
+			return v.about(m, code+":replaced", "ID", m.Member.ID, "other addr", namesake.Member.PeerAddr)
 		case m.Unseen && v.policy.LearnerExpiryTicks > 0:
 			code += ":new"
 		case v.policy.RemoveTicks > 0:
@@ -205,10 +213,13 @@ func (v *view) reason(m MemberState, code string) event.Reason {
 		}
 	case codeReplacesLiving:
 		other, _ = v.activePartner(m)
+	case codeReplacesLiving + ":silent":
+		other, _ = find(v.Members, m.Member.Replaces)
 	case codeLeaderZoneEmpty:
 		return v.about(m, code, "preferred", strings.Join(v.policy.LeaderZones[:v.zoneRank(m)], " or "))
 	}
-	return v.about(m, code, "other ID", other.Member.ID, "a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m))
+	return v.about(m, code, "ID", m.Member.ID, "other ID", other.Member.ID,
+		"a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m))
 }
 
 // about fills in a message template like [diagnose.Reason]. It adds placeholder values that
@@ -217,6 +228,8 @@ func (v *view) about(m MemberState, key string, facts ...any) event.Reason {
 	absent, again := diagnose.Part("absent:silent"), diagnose.Part("again:start")
 	if m.Stalled {
 		absent, again = "absent:stalled", "again:repair"
+	} else if m.Stuck {
+		absent, again = "absent:stuck", "again:stuck"
 	}
 	facts = append(facts, v.facts()...)
 	return diagnose.About(m.Member.ID, m.Member.PeerAddr, key, append(facts,

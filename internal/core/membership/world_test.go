@@ -16,6 +16,9 @@ func anything(r *rand.Rand) (State, Policy) {
 			s.Members = append(s.Members, anybody(r, cluster.NodeID(i+1), zones))
 		}
 		pairs(r, s.Members)
+		if r.IntN(2) == 0 {
+			s.Removed = []cluster.NodeID{99}
+		}
 		var voters []MemberState
 		for _, m := range s.Members {
 			if m.Member.Role == cluster.Voter && m.Active {
@@ -46,6 +49,7 @@ func anybody(r *rand.Rand, id cluster.NodeID, zones int) MemberState {
 	}
 	if r.IntN(2) == 0 {
 		m.Member.Role, m.Unseen = cluster.Voter, false
+		m.Stuck = !m.Active && r.IntN(4) == 0
 	} else if r.IntN(6) == 0 {
 		m.Member.Wanted = cluster.Learner
 	}
@@ -62,6 +66,9 @@ func pairs(r *rand.Rand, ms []MemberState) {
 			a.Member.Replaces = b.Member.ID
 			if r.IntN(4) > 0 {
 				a.Member.Zone = b.Member.Zone
+			}
+			if r.IntN(2) == 0 {
+				a.Member.PeerAddr = fmt.Sprint("elsewhere", uint64(a.Member.ID))
 			}
 		}
 	}
@@ -91,6 +98,7 @@ func anyPolicy(r *rand.Rand) Policy {
 // apply is the cluster after a change.
 func apply(s State, c Change) State {
 	s.Members = slices.DeleteFunc(slices.Clone(s.Members), func(m MemberState) bool { return slices.Contains(c.Remove, m.Member.ID) })
+	s.Removed = slices.Concat(s.Removed, c.Remove)
 	if c.Lead != 0 {
 		s.Leader = c.Lead
 	}
@@ -117,7 +125,7 @@ func described(s State, p Policy) string {
 		}{
 			{m.Member.ID == s.Leader, "leader"}, {!m.Active, fmt.Sprint("down=", m.SilentTicks)}, {m.Active, fmt.Sprint("ticks=", m.ActiveTicks)},
 			{!m.CaughtUp, "behind"}, {true, fmt.Sprint("match=", m.Match)}, {m.Snapshotting, "snapshot"}, {m.Unseen, "unseen"}, {m.Stopping, "stopping"},
-			{m.Member.Wanted == cluster.Learner, "announced"},
+			{m.Member.Wanted == cluster.Learner, "announced"}, {m.Member.PeerAddr != "", "addr=" + m.Member.PeerAddr},
 			{m.Member.Zone != "", "zone=" + m.Member.Zone}, {m.Member.Replaces != 0, fmt.Sprint("replaces=", uint64(m.Member.Replaces))},
 		} {
 			if x.ok {
@@ -141,8 +149,10 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 		return "a list isn't sorted"
 	case len(after.voters) == 0:
 		return "no voter is left"
-	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters):
+	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0):
 		return "an even number of voters"
+	case fewerCopies(before, after, c):
+		return "writes are stored on fewer disks, and nobody asked for that"
 	case slices.Contains(c.Demote, s.Leader):
 		return "the leader is demoted"
 	case len(after.voters) < min(len(before.voters), floorOf(s, p)) && !asked:
@@ -152,12 +162,13 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 	case c.Lead != 0 && (len(all) > 0 || !slices.ContainsFunc(before.voters, func(m MemberState) bool { return m.Member.ID == c.Lead && m.Active })):
 		return "leadership goes to nobody that could lead, or not alone"
 	}
-	if bad := losesQuorum(after, c); bad != "" {
+	if bad := losesQuorum(after, c); bad != "" && !(asked && len(before.voters) == 2 && countActive(after.voters) == 2) {
 		return bad
 	}
 	for _, m := range s.Members {
 		if slices.Contains(c.Promote, m.Member.ID) &&
-			(m.Member.Role == cluster.Voter || !m.Active || !m.CaughtUp || m.Snapshotting || m.Stopping || m.ActiveTicks < p.StabilityTicks) {
+			(m.Member.Role == cluster.Voter || !m.Active || !m.CaughtUp || m.Snapshotting || m.Stopping ||
+				m.ActiveTicks < p.StabilityTicks && !vacancy(before, m)) {
 			return "one that isn't ready is promoted"
 		}
 		if slices.Contains(c.Promote, m.Member.ID) && m.Member.Wanted == cluster.Learner {
@@ -175,10 +186,41 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 	return senseless(before, after, c)
 }
 
+// fewerCopies reports whether a change lowers the number of voters by more than the removal
+// or the policy calls for.
+func fewerCopies(before, after view, c Change) bool {
+	old, now := len(before.voters), len(after.voters)
+	switch {
+	case now >= old:
+		return false
+	case len(c.Remove) > 0:
+		return len(c.Demote) > 0
+	case now >= (before.policy.TargetVoters-1)|1:
+		return false
+	case len(before.Removed) == 0 && old%2 == 0 && old > 2 && now == old-1:
+		return false // founded with an even number
+	}
+	return before.policy.MinVoters == 0 || countActive(after.voters) < countActive(before.voters)
+}
+
+// vacancy reports whether the vote of m is missing: the voters are an even number, or m
+// replaces a silent one.
+func vacancy(v view, m MemberState) bool {
+	old, ok := find(v.voters, m.Member.Replaces)
+	return len(v.voters)%2 == 0 || ok && !old.Active
+}
+
+// hasNewDisk reports whether a member with m's name responds at m's address.
+func hasNewDisk(ms []MemberState, m MemberState) bool {
+	return slices.ContainsFunc(ms, func(o MemberState) bool {
+		return o.Active && o.Member.Replaces == m.Member.ID && o.Member.PeerAddr == m.Member.PeerAddr
+	})
+}
+
 // tooEarly says why the planner may not remove a member by itself, yet.
 func tooEarly(v view, m MemberState) string {
 	expired := m.Unseen && v.policy.LearnerExpiryTicks > 0 && m.SilentTicks >= v.policy.LearnerExpiryTicks
-	replaced := slices.ContainsFunc(v.Members, func(o MemberState) bool { return o.Active && o.Member.Replaces == m.Member.ID })
+	replaced := hasNewDisk(v.Members, m)
 	switch {
 	case m.Active || m.Member.Role == cluster.Voter:
 		return "one that votes or answers is removed"
@@ -213,7 +255,10 @@ func senseless(before, after view, c Change) string {
 	surplus, better := len(before.voters) > before.target, squares(after) < squares(before)
 	for _, m := range before.voters {
 		dead := !m.Active && before.policy.DeadTicks > 0 && m.SilentTicks >= before.policy.DeadTicks
-		wiped := !m.Active && slices.ContainsFunc(before.learners, func(o MemberState) bool { return o.Active && o.Member.Replaces == m.Member.ID })
+		wiped := !m.Active && hasNewDisk(before.learners, m)
+		if !dead && !wiped && slices.ContainsFunc(after.voters, func(o MemberState) bool { return replaces(o, m) }) {
+			return "a namesake takes a vote before dead-after"
+		}
 		if slices.Contains(c.Demote, m.Member.ID) && !dead && !wiped && !surplus && !better {
 			return "a vote is taken for nothing"
 		}

@@ -39,7 +39,7 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 			continue
 		}
 		substitutes := v.standbys
-		if !out.Active {
+		if v.isDead(out) || v.replacementReady(out) {
 			substitutes = v.substitutes(out)
 		}
 		for _, in := range substitutes {

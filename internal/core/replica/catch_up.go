@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
 )
 
 // endRound reports whether a catch-up round has ended, and begins the next one. In a
@@ -28,14 +29,58 @@ func (p *peer) endRound(tick uint64, electionTicks int, match, last uint64) bool
 	return false
 }
 
-// catchUp records how a member has kept up in this leader's term. It is used in
-// messages only.
+// fillVacancy runs when a member has acknowledged entries. If the member is a learner whose
+// vote the cluster lacks, and has just caught up, its promotion begins at once. The learner
+// serves clients from now on, so an operator may stop another member before the next tick.
+func (r *Replica) fillVacancy(id cluster.NodeID) {
+	p := r.peers.known[id]
+	if r.termStart == 0 || p == nil || p.caughtUp || !slices.Contains(r.dueToVote(), id) {
+		return
+	}
+	match := r.progress()[id].Match
+	p.endRound(r.tick, r.cfg.ElectionTicks, match, r.last)
+	if p.caughtUp = p.caughtUp || match >= r.last; p.caughtUp {
+		r.plan()
+	}
+}
+
+// dueToVote returns the learners that are promoted as soon as they have caught up.
+func (r *Replica) dueToVote() []cluster.NodeID {
+	if len(r.conf.GetLearners()) == 0 {
+		return nil
+	}
+	return membership.DueToVote(&r.membership, r.policy())
+}
+
+// catchUp records how a member has kept up in this leader's term. Unlike a peer, it is
+// kept when the member reconnects.
 type catchUp struct {
+	match    uint64 // highest acknowledged index at the last tick
+	advanced uint64 // last tick at which the member stored an entry, or lacked none
+
+	// The other fields are used in messages only.
 	rounds       int       // finished catch-up rounds
 	disconnects  int       // how often it stopped responding
 	disconnected uint64    // tick of the last time
 	samples      [8]sample // ring buffer, one sample every sampleTicks
 	taken        int       // number of samples taken since it last stopped responding
+}
+
+func (c *catchUp) noteProgress(tick, match, last uint64) {
+	if c.advanced == 0 || match != c.match || match >= last {
+		c.match, c.advanced = match, tick
+	}
+}
+
+// stuckTicks returns for how long a member whose log ends at match has stored none of the
+// entries that it lacks, or 0 if that is no longer than an acknowledgement may take. Such a
+// member may respond to every heartbeat, as when only large messages or snapshots are lost.
+func (r *Replica) stuckTicks(id cluster.NodeID, match uint64) int {
+	c := r.peers.catchUps[id]
+	if c == nil || c.advanced == 0 || match != c.match || r.tick-c.advanced < ackLimits*r.workers.log.limit {
+		return 0
+	}
+	return int(r.tick - c.advanced)
 }
 
 // sample holds a member's match index and the leader's last log index at one tick.

@@ -106,8 +106,8 @@ func (r *Replica) finishChange(index uint64) {
 }
 
 // complete expands the requested change c into the steps to propose. The reply is
-// non-nil if there is nothing to propose, because c is refused or already decided. If
-// c removes a voter, complete instead returns the demotion that must come first, under
+// non-nil if there is nothing to propose, because c is refused, decided or must be repeated.
+// If c removes a voter, complete instead returns the demotion that must come first, under
 // a new request ID.
 func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	if o, ok := r.membership.Outcome(c.Request); ok {
@@ -127,6 +127,9 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 		case wire.OpRemove:
 			var plan membership.Change
 			plan, refused = membership.PlanRemove(r.plannerState(), r.policy(), s.Member.ID, s.BelowFloor)
+			if refused != nil && r.tooEarlyToRefuse(refused) {
+				return c, &wire.ChangeReply{Status: wire.ChangePending, Code: refused.Code, Reason: refused.Text}
+			}
 			if have, _ := r.membership.Member(s.Member.ID); refused == nil && have.Role == cluster.Voter {
 				c = r.ownChange(demoteFirst(plan), c.Why)
 			} else {
@@ -167,34 +170,6 @@ func (r *Replica) resolveID(s wire.Step) wire.Step {
 	}
 	return s
 }
-
-// addSteps returns the steps that add a member. If an unresponsive member has the same
-// name, the new member is probably that node with an empty disk. If the old member is
-// a learner, the steps remove it. If it is a voter, it stays until the new member can
-// be promoted; see package membership. If the old member may still respond, its name
-// remains taken, and the change is later refused.
-func (r *Replica) addSteps(add wire.Step) []wire.Step {
-	all := []wire.Step{add}
-	for _, m := range r.membership.Members {
-		if m.Name != add.Member.Name || m.ID == r.cfg.Self.ID {
-			continue
-		}
-		silent, _ := r.peers.silence(m.ID, r.tick)
-		// The leader has connected to the new member, so nobody else is at its address.
-		replaced := m.PeerAddr == add.Member.PeerAddr || silent > nameTimeouts*r.cfg.ElectionTicks
-		switch {
-		case m.Role == cluster.Voter && replaced:
-			all[0].Member.Replaces = m.ID
-		case m.Role == cluster.Learner && replaced && silent > r.cfg.ElectionTicks:
-			all = append(all, wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: m.ID}})
-		}
-	}
-	return all
-}
-
-// nameTimeouts is the number of election timeouts for which a member must be silent
-// before a node at another address may take its name.
-const nameTimeouts = 10
 
 // promotionSteps returns the steps for an operator's request to promote a learner, or
 // the reason for refusing the request. If there are enough voters, the steps only mark

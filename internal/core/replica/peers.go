@@ -2,6 +2,7 @@ package replica
 
 import (
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/musterhq/muster/cluster"
@@ -13,6 +14,7 @@ type peers struct {
 	known      map[cluster.NodeID]*peer
 	catchUps   map[cluster.NodeID]*catchUp
 	joinQueue  []joinRequest             // nodes that wait to be added, in the order of their first requests
+	namesakes  []namesake                // nodes that were refused because their name is in use
 	added      map[cluster.NodeID]uint64 // tick at which this leader added a member
 	began      uint64                    // tick at which the term began
 	handOverAt uint64                    // tick of the last transfer of leadership; 0 if there was none
@@ -24,9 +26,9 @@ type peers struct {
 // peer is what a leader knows about a member that it has heard from. All times are
 // ticks of the leader.
 type peer struct {
-	last   uint64 // last message
-	since  uint64 // first message after the last interruption
-	silent bool   // no message arrived for an election timeout, or messages to the peer were lost
+	last   uint64 // last response
+	since  uint64 // first response after the last interruption
+	silent bool   // no response arrived for an election timeout, or messages to the peer were lost
 
 	stopping uint64 // when the peer announced that it will stop; 0 if it didn't
 
@@ -47,7 +49,7 @@ type peer struct {
 func (p *peers) startTerm(tick uint64) {
 	clear(p.known)
 	clear(p.catchUps)
-	p.joinQueue, p.handOverTo, p.why, p.plan = nil, 0, nil, 0
+	p.joinQueue, p.namesakes, p.handOverTo, p.why, p.plan = nil, nil, 0, nil, 0
 	p.added, p.began = map[cluster.NodeID]uint64{}, tick
 }
 
@@ -61,11 +63,16 @@ func (p *peers) silence(id cluster.NodeID, tick uint64) (ticks int, unseen bool)
 	return int(tick - max(p.began, added)), ok
 }
 
-func (r *Replica) peerHeard(from cluster.NodeID) {
+// peerHeard records that the message m has arrived.
+func (r *Replica) peerHeard(m *raftpb.Message) {
+	from := cluster.NodeID(m.GetFrom())
 	if from == cluster.NodeID(r.basic.Lead) {
 		r.leaderAt = r.tick
 	}
-	if r.termStart == 0 {
+	// Only a response shows that this leader's messages arrive. A member behind a firewall
+	// that blocks them still sends requests for votes and for reads.
+	responds := m.GetType() == raftpb.MsgAppResp || m.GetType() == raftpb.MsgHeartbeatResp
+	if r.termStart == 0 || !responds || m.GetTerm() != r.basic.GetTerm() {
 		return
 	}
 	p := r.peers.known[from]
@@ -95,11 +102,11 @@ func (r *Replica) watchPeers() {
 	}
 	progress := r.progress()
 	for _, m := range r.membership.Members {
-		p := r.peers.known[m.ID]
+		p, c := r.peers.known[m.ID], r.peers.catchUpOf(m.ID)
+		c.noteProgress(r.tick, progress[m.ID].Match, r.last)
 		if p == nil {
 			continue
 		}
-		c := r.peers.catchUpOf(m.ID)
 		if !p.active(r.tick, r.cfg.ElectionTicks) {
 			p.disconnect(c, r.tick)
 			continue

@@ -83,25 +83,51 @@ func (r *Replica) clusterState() membership.State {
 	}
 	progress := r.progress()
 	for _, m := range r.membership.Members {
-		pr, p, hangs := progress[m.ID], r.peers.known[m.ID], r.logHangs(m.ID)
-		ms := membership.MemberState{
-			Member: m, Match: pr.Match, Snapshotting: pr.State == tracker.StateSnapshot,
-			Stalled: r.logStalled(m.ID) > 0, ApplyStalled: r.applyStalled(m.ID) > 0,
-		}
-		switch {
-		case hangs > 0:
-			ms.SilentTicks = int(hangs)
-		case m.ID == r.cfg.Self.ID:
-			ms.Active, ms.CaughtUp, ms.ActiveTicks = true, true, int(r.tick)
-		case p.active(r.tick, r.cfg.ElectionTicks):
-			ms.Active, ms.CaughtUp, ms.ActiveTicks = true, p.caughtUp, int(r.tick-p.since)
-			ms.Stopping = p.stopping > 0 && r.tick-p.stopping < stopTimeouts*uint64(r.cfg.ElectionTicks)
-		default:
-			ms.SilentTicks, ms.Unseen = r.peers.silence(m.ID, r.tick)
-		}
-		s.Members = append(s.Members, ms)
+		s.Members = append(s.Members, r.memberState(m, progress[m.ID]))
 	}
 	return s
+}
+
+// memberState returns the state of a member as this leader sees it.
+func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.MemberState {
+	p, hangs := r.peers.known[m.ID], r.logHangs(m.ID)
+	ms := membership.MemberState{
+		Member: m, Match: pr.Match, Snapshotting: pr.State == tracker.StateSnapshot,
+		Stalled: r.logStalled(m.ID) > 0, ApplyStalled: r.applyStalled(m.ID) > 0,
+	}
+	switch {
+	case hangs > 0:
+		ms.SilentTicks = int(hangs)
+	case m.ID == r.cfg.Self.ID:
+		ms.Active, ms.CaughtUp, ms.ActiveTicks = true, true, int(r.tick)
+	case p.active(r.tick, r.cfg.ElectionTicks):
+		ms.Active, ms.CaughtUp, ms.ActiveTicks = true, p.caughtUp, int(r.tick-p.since)
+		ms.Stopping = p.stopping > 0 && r.tick-p.stopping < stopTimeouts*uint64(r.cfg.ElectionTicks)
+	default:
+		ms.SilentTicks, ms.Unseen = r.peers.silence(m.ID, r.tick)
+	}
+	// A learner that makes no progress needs no such rule: it doesn't count as caught up.
+	if stuck := r.stuckTicks(m.ID, pr.Match); stuck > 0 && m.Role == cluster.Voter && m.ID != r.cfg.Self.ID {
+		ms.Stuck, ms.Active = ms.Active, false
+		ms.SilentTicks = max(ms.SilentTicks, stuck)
+	}
+	return ms
+}
+
+// tooEarlyToRefuse reports whether a removal may have been refused only because this leader
+// is new, and doesn't know yet which members respond and which learners are ready. That is
+// the usual case when the previous leader is removed.
+func (r *Replica) tooEarlyToRefuse(why *event.Reason) bool {
+	if r.tick-r.peers.began > uint64(2*r.cfg.ElectionTicks) {
+		return false
+	}
+	switch why.Code {
+	case "no_quorum", "would_lose_quorum":
+		return len(r.peers.known) < len(r.membership.Members)-1
+	case "below_floor", "last_voter":
+		return len(r.conf.GetLearners()) > 0
+	}
+	return false
 }
 
 // stopTimeouts is the number of election timeouts after which a member that announced

@@ -175,17 +175,20 @@ func (r *Replica) Step(m *raftpb.Message) {
 		return
 	}
 	r.noteVoteMessage(m)
-	r.peerHeard(cluster.NodeID(m.GetFrom()))
+	r.peerHeard(m)
 	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {
 		return
 	}
 	// An error means that the message no longer matters: it comes from a node that is not
 	// a member, or responds to a request of an earlier term.
 	_ = r.raft.Step(m)
+	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() {
+		r.fillVacancy(cluster.NodeID(m.GetFrom()))
+	}
 }
 
 // Unreachable records that messages to the peer were lost. The peer counts as silent
-// until it sends a message.
+// until it responds again.
 func (r *Replica) Unreachable(id cluster.NodeID) {
 	r.raft.ReportUnreachable(uint64(id))
 	if p := r.peers.known[id]; p != nil {

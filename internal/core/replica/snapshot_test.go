@@ -190,6 +190,8 @@ func TestSnapshotOvertakesApply(t *testing.T) {
 	w := newWorld(t, 7, 5, 5)
 	l := w.elect(1)
 	n := w.nodes[5]
+	l.change(wire.Change{Request: "pause", Policy: map[string]string{"paused": "so that n4 stays demoted"}})
+	w.settle()
 	l.change(single("a", wire.OpDemote, 4))
 	w.settleBut(n)
 	w.ticksBut(n, 2)

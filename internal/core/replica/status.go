@@ -28,13 +28,16 @@ func (r *Replica) Status() cluster.Status {
 		First: r.storage.log.FirstIndex(), Last: r.last,
 		Joint: r.joint(), Policy: r.membership.Policy, Announced: slices.Clone(r.membership.Announced),
 	}
-	progress := r.progress()
+	progress, due := r.progress(), r.dueToVote()
 	for _, m := range r.membership.Members {
-		ms := cluster.MemberStatus{Member: m}
+		ms := cluster.MemberStatus{Member: m, DueToVote: slices.Contains(due, m.ID)}
 		if r.termStart > 0 {
 			pr := progress[m.ID]
 			ms.Match, ms.Progress = pr.Match, strings.ToLower(strings.TrimPrefix(pr.State.String(), "State"))
-			ms.Active = m.ID == self.ID || r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks)
+			state := r.memberState(m, pr)
+			if ms.Active = m.ID == self.ID || state.Active; !ms.Active {
+				ms.Inactive = r.millis(uint64(state.SilentTicks))
+			}
 		}
 		if m.ID == self.ID {
 			ms.Applied = r.applied
@@ -66,7 +69,7 @@ func (r *Replica) Leader() (cluster.NodeID, uint64) {
 // Why returns what the leader waits for before it changes the membership. Other members
 // return nothing.
 func (r *Replica) Why() []event.Reason {
-	return slices.Concat(r.whyJoinsWait(), r.whyAnnounced(), r.whyNotPlanned())
+	return slices.Concat(r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(), r.whyNotPlanned())
 }
 
 func (r *Replica) whyAnnounced() []event.Reason {

@@ -62,9 +62,11 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 		t.countEdit(w, c)
 		return
 	}
-	// A change must not make an odd number of voters even. The exception is a cluster with one
-	// voter: to replace the voter, its successor is promoted first.
-	if now%2 == 0 && old%2 == 1 && (own || old > 1) {
+	if now < old {
+		w.checkFewerVoters(c, at, before, now)
+	}
+	// Only a removal may make an odd number of voters even.
+	if removal := c.Why == whyAsked || c.Why == whyBelowFloor; now%2 == 0 && old%2 == 1 && !removal {
 		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
 	}
 	if floor := w.floorOf(before); now < old && now < floor && (own || c.Why == whyAsked) {
@@ -74,6 +76,9 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 		w.fail("the roster changed the membership at index %d, while it was paused: %+v", at, c.Steps)
 	}
 	for _, s := range c.Steps {
+		if s.Op == wire.OpRemove && own {
+			w.checkRemoval(s.Member.ID, at, before)
+		}
 		if s.Op == wire.OpPromote {
 			t.checkPromotion(w, s.Member.ID, at)
 			t.checkAskedFor(w, s.Member.ID, at, before)
@@ -84,6 +89,24 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	}
 	if now < old && c.Why == whyBelowFloor && now < w.floorOf(before) {
 		w.saw(belowFloor)
+	}
+}
+
+// checkFewerVoters checks that an operator has asked for a change that leaves fewer voters, and
+// so stores writes on fewer disks. now is the number of voters after the change.
+func (w *World) checkFewerVoters(c wire.Change, at uint64, before *cluster.Membership, now int) {
+	old, policy := len(before.Voters()), before.Policy.Or(w.plan.policy)
+	if c.Why == whyRoster {
+		foundedEven := len(before.Removed) == 0 && old == 4 && now == 3
+		if now < policy.TargetVoters && policy.Floor == 0 && !foundedEven {
+			w.fail("the change at index %d leaves %d of %d voters, and the policy wants %d", at, now, old, policy.TargetVoters)
+		}
+		return
+	}
+	for _, s := range c.Steps {
+		if m, _ := before.Member(s.Member.ID); s.Op == wire.OpDemote && !w.ops.askedFor(wire.OpRemove, m) {
+			w.fail("the change at index %d (%s) takes the vote of %s, which nobody has asked to remove", at, c.Why, m.Name)
+		}
 	}
 }
 

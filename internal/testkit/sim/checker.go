@@ -92,6 +92,7 @@ func (t *checker) appending(p *process, j member.AppendJob) {
 			w.fail("%s appends another entry %d of term %d than was appended elsewhere", p, id.index, id.term)
 		}
 		t.entries[id] = sum
+		p.checkAdmission(e)
 		if c, ok := t.at(id.index); ok && id.term > c.by {
 			w.fail("%s appends entry %d of term %d, but one of term %d was committed there by term %d: a committed entry is lost", p, id.index, id.term, c.term, c.by)
 		}

@@ -64,6 +64,7 @@ func (w *World) await(most instant, cond func() string) {
 		}
 		w.runUntil(w.now + 100*millisecond)
 		w.updateSeeds()
+		w.resolveNames()
 		w.startAll() // processes may still end because of earlier faults
 	}
 }
@@ -242,11 +243,12 @@ func (w *World) unfinished(l *process) string {
 }
 
 // checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise
-// describes the mismatch. Two voters are allowed when the target is one, because both
-// founders of a two-member cluster vote.
+// describes the mismatch. Two voters always stay two, and a removal may leave any number up
+// to target-voters.
 func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
-	if pair := voters == 2 && want == 1; voters < want || voters > max(want, floor+1-floor%2) && !pair {
+	kept := voters == 2 || len(m.Removed) > 0 && voters <= m.Policy.Or(w.plan.policy).TargetVoters
+	if voters < want || voters > max(want, floor+1-floor%2) && !kept {
 		return fmt.Sprintf("%d members vote, and %d should, with a floor of %d", voters, want, floor)
 	}
 	return ""

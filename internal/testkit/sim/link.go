@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -177,10 +178,11 @@ func (l *link) disconnect() {
 // TCP doesn't do that, but members must cope with it.
 func (l *link) transmit(k packet) {
 	x, far := l.x, l.far
-	if far.dead || !x.passes(l.from.node.host, far.node.host) || !x.passes(far.node.host, l.from.node.host) {
+	lost := far.dead || !x.passes(l.from.node.host, far.node.host) || x.blocked[[2]string{l.from.node.host, far.node.host}]
+	if lost || !x.passes(far.node.host, l.from.node.host) {
 		l.breakSoon(idleTimeout/10 + instant(x.rng.Int64N(int64(idleTimeout))))
 	}
-	if far.dead || !x.passes(l.from.node.host, far.node.host) || x.chance(x.loss) {
+	if lost || x.chance(x.loss) {
 		x.w.saw(messageLost)
 		return
 	}
@@ -223,6 +225,10 @@ func (l *link) arrive(far *process, k packet, d instant) {
 			l.x.w.fail("%s: decode a batch: %v", far, err)
 			return
 		}
+		if l.x.noAppends[far.node.host] {
+			b.Raft = slices.DeleteFunc(b.Raft, func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp })
+		}
+		far.noteResponses(from.NodeID, b)
 		l.x.w.traceBatch(from.Name, far.node.host, b)
 		far.m.Messages(from.NodeID, b)
 	})

@@ -19,6 +19,9 @@ type network struct {
 	rng *rand.Rand
 	cut map[[2]string]bool // no packet from the first host reaches the second
 
+	blocked   map[[2]string]bool // the first host can't open or use a connection to the second
+	noAppends map[string]bool    // hosts that get heartbeats, but no log entries
+
 	loss    float64 // probability that a message is lost
 	twice   float64 // probability that it arrives twice
 	reorder float64 // probability that it may overtake others
@@ -27,14 +30,24 @@ type network struct {
 }
 
 func newNetwork(w *World) network {
-	return network{w: w, rng: rand.New(rand.NewPCG(w.seed, 3)), cut: map[[2]string]bool{}}
+	return network{
+		w: w, rng: rand.New(rand.NewPCG(w.seed, 3)),
+		cut: map[[2]string]bool{}, blocked: map[[2]string]bool{}, noAppends: map[string]bool{},
+	}
 }
 
 func (x *network) chance(p float64) bool { return p > 0 && x.rng.Float64() < p }
 
+// reconnect ends all partitions.
+func (x *network) reconnect() {
+	clear(x.cut)
+	clear(x.blocked)
+	clear(x.noAppends)
+}
+
 // repair ends all faults of the network.
 func (x *network) repair() {
-	clear(x.cut)
+	x.reconnect()
 	x.loss, x.twice, x.reorder, x.delay, x.streams = 0, 0, 0, 0, 0
 }
 
@@ -59,7 +72,7 @@ func (x *network) separate(a, b *node) {
 // packets don't pass in both directions.
 func (x *network) at(from *process, addr string) *process {
 	for _, n := range x.w.nodes {
-		if n.host != addr {
+		if n.host != addr || x.blocked[[2]string{from.node.host, addr}] {
 			continue
 		}
 		if !n.up() || n.paused() || !x.passes(from.node.host, addr) || !x.passes(addr, from.node.host) {

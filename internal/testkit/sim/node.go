@@ -22,7 +22,7 @@ import (
 type node struct {
 	w     *World
 	host  string // address
-	name  string // of the member: its first host, except for a copied disk
+	name  string // of the member: its first host, except for a copied disk and a namesake
 	zone  string
 	mode  formation.Mode
 	seeds []string
@@ -149,6 +149,9 @@ type process struct {
 	applied uint64 // index of the last entry given to the applier
 	shown   uint64 // applied index of the last seen membership
 
+	ticks    int
+	evidence map[cluster.NodeID]evidence
+
 	progress struct{ applied, committed uint64 } // as last published by the member
 
 	waiting map[uint64]*attempt // proposals by number
@@ -162,7 +165,7 @@ type process struct {
 func newProcess(n *node) *process {
 	return &process{
 		node: n, boots: n.boots, links: map[cluster.NodeID]*link{}, peers: map[cluster.NodeID]string{},
-		waiting: map[uint64]*attempt{}, reading: map[uint64]*attempt{},
+		waiting: map[uint64]*attempt{}, reading: map[uint64]*attempt{}, evidence: map[cluster.NodeID]evidence{},
 	}
 }
 
@@ -221,10 +224,12 @@ func (p *process) boot() error {
 func (p *process) tick() {
 	d := instant(float64(heartbeat.Microseconds()) * p.node.skew)
 	p.node.w.schedule(d, "tick", p, func() {
+		p.ticks++
 		p.m.Tick()
 		p.m.Drive()
 		if p.alive() {
 			p.m.AfterTick()
+			p.checkHealthy()
 		}
 		p.tick()
 	})

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
@@ -146,7 +147,7 @@ func (w *World) move(f Fault) {
 	w.saw(memberMoved)
 	n.kill()
 	n.moves++
-	n.host = fmt.Sprintf("%s-%d", n.name, n.moves)
+	n.host = fmt.Sprintf("%s-%d", host(slices.Index(w.nodes, n)), n.moves)
 	if f.N%2 == 0 {
 		n.zone = w.zoneOf(f.B)
 	}

@@ -290,11 +290,17 @@ func (t *checker) checkAskedFor(w *World, id cluster.NodeID, at uint64, before *
 	if m.Wanted != cluster.Learner {
 		return
 	}
-	for _, r := range w.ops.requests {
-		if s := r.c.Steps; len(s) == 1 && s[0].Op == wire.OpVote && (s[0].Member.ID == m.ID || s[0].Member.ID == m.Alias) {
-			w.saw(promotedByName)
-			return
-		}
+	if w.ops.askedFor(wire.OpVote, m) {
+		w.saw(promotedByName)
+		return
 	}
 	w.fail("%s was announced as a learner and is promoted at index %d, though nobody asked for it", m.Name, at)
+}
+
+// askedFor reports whether an operator has ever requested the operation for the member m.
+func (o *operators) askedFor(op wire.ChangeOp, m cluster.Member) bool {
+	return slices.ContainsFunc(o.requests, func(r *request) bool {
+		s := r.c.Steps
+		return len(s) == 1 && s[0].Op == op && (s[0].Member.ID == m.ID || s[0].Member.ID == m.Alias)
+	})
 }

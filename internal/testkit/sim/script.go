@@ -48,7 +48,7 @@ var kinds = []kind{
 	{"isolate", 8, func(w *World, f Fault) { w.isolate(w.node(f.A)) }},
 	{"one way", 5, func(w *World, f Fault) { w.net.cut[[2]string{w.node(f.A).host, w.node(f.B).host}] = true }},
 	{"split", 5, (*World).split},
-	{"heal", 18, func(w *World, _ Fault) { clear(w.net.cut) }},
+	{"heal", 18, func(w *World, _ Fault) { w.net.reconnect() }},
 	{"storm", 6, (*World).storm},
 	{"calm", 6, func(w *World, _ Fault) { w.net.repair() }},
 	{"kill", 9, func(w *World, f Fault) { w.node(f.A).kill() }},
@@ -87,6 +87,9 @@ var kinds = []kind{
 	{"announce", 6, (*World).announce},
 	{"withdraw", 1, (*World).withdraw},
 	{"promote", 5, (*World).promote},
+	{"firewall", 4, func(w *World, f Fault) { w.firewall(w.node(f.A), f.N%3 > 0) }},
+	{"lose appends", 2, func(w *World, f Fault) { w.net.noAppends[w.node(f.A).host] = true }},
+	{"namesake", 2, func(w *World, f Fault) { w.namesake(w.node(f.A)) }},
 }
 
 // keyKinds lists further entries for runs with the etcd-compatible store.

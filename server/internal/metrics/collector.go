@@ -124,7 +124,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		labels := []string{"id", m.ID.String(), "name", m.Name}
 		gauge("muster_peer_connected", "Whether messages can be sent to the member: 1, or 0.", flag(m.Connected), labels...)
 		if leads {
-			gauge("muster_peer_active", "Leader only: whether the member has responded within an election timeout: 1, or 0.", flag(m.Active), labels...)
+			gauge("muster_peer_active", "Leader only: whether the member responds and, as a voter, makes progress: 1, or 0.", flag(m.Active), labels...)
 			gauge("muster_peer_lag_entries", "Leader only: committed log entries that are not known to be on the member's disk.", float64(st.Committed-min(m.Match, st.Committed)), labels...)
 			gauge("muster_peer_match_index", "Leader only: the last log index known to be on the member's disk.", float64(m.Match), labels...)
 			gauge("muster_peer_disk_stalled_seconds", "Leader only: for how long the disk of the member has been stalled; 0 when it works.", float64(m.DiskStalled)/1000, labels...)

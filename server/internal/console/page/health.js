@@ -17,6 +17,7 @@ import { count } from "./format.js";
  * @property {number} log_bytes
  * @property {number} [snapshot_sent]
  * @property {number} [snapshot_total]
+ * @property {number} [inactive_ms]
  * @property {number} [disk_stalled_ms]
  * @property {number} [apply_stalled_ms]
  * @property {string} [err]
@@ -83,7 +84,8 @@ export function lag(view, m) {
  */
 export function voters(view) {
   const all = view.status.members.filter((m) => m.role === "voter");
-  return { all: all.length, up: all.filter((m) => !isDown(view, m)).length, quorum: Math.floor(all.length / 2) + 1 };
+  const up = all.filter((m) => !isDown(view, m) && !m.inactive_ms).length;
+  return { all: all.length, up, quorum: Math.floor(all.length / 2) + 1 };
 }
 
 /**
@@ -102,6 +104,7 @@ export function memberHealth(view, m) {
     const percent = Math.floor((100 * (m.snapshot_sent ?? 0)) / m.snapshot_total);
     return { tone: "warn", label: "Catching up", detail: `has ${percent}% of a snapshot` };
   }
+  if (m.inactive_ms) return { tone: "warn", label: "Not following" };
   return { tone: "good", label: "Up", detail: m.err && `client port: ${m.err}` };
 }
 

@@ -18,6 +18,7 @@ const tones = {
   demoted: "warn",
   member_removed: "warn",
   peer_refused: "warn",
+  name_conflict: "warn",
   leader_slow: "warn",
   disk_space: "warn",
   disk_stalled: "warn",

@@ -1,0 +1,38 @@
+package membership
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// A cluster has a vacancy while a voter is being replaced: a removal has left an even
+// number of voters, or a voter has lost its disk. Until a learner fills the vacancy, the
+// cluster survives one failure less than its running members suggest. That promotion
+// doesn't raise the quorum, so nothing is lost if the learner fails, and there is no reason
+// to wait until it has proved stable.
+
+// fillsVacancy reports whether the promotion of the learner m would fill a vacancy.
+func (v *view) fillsVacancy(m MemberState) bool {
+	if old, ok := find(v.voters, m.Member.Replaces); ok {
+		return v.mayReplace(m, old)
+	}
+	return len(v.voters)%2 == 0 && len(v.voters) < v.target && !v.blockedByPair(m, 0)
+}
+
+// DueToVote returns the learners that can fill a vacancy, and need only catch up to be
+// promoted. The result depends on nothing that only the leader knows.
+func DueToVote(all *cluster.Membership, p Policy) []cluster.NodeID {
+	paired := slices.ContainsFunc(all.Members, func(m cluster.Member) bool { return m.Replaces != 0 })
+	if all.Policy.Paused != "" || len(all.Voters())%2 == 1 && !paired {
+		return nil
+	}
+	var s State
+	for _, m := range all.Members {
+		s.Members = append(s.Members, MemberState{Member: m})
+	}
+	v := newView(s, p)
+	return ids(where(v.learners, func(m MemberState) bool {
+		return m.Member.Wanted != cluster.Learner && v.fillsVacancy(m)
+	}))
+}

@@ -1,0 +1,109 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/membership"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// namesake is a node that asks to join with the name of a member at another address.
+type namesake struct {
+	node   cluster.Member
+	holder cluster.NodeID // the member that has the name
+	last   uint64         // tick of the node's last request
+}
+
+const (
+	// maxNamesakes is the maximum number of namesakes that are reported at a time.
+	maxNamesakes = 16
+	// namesakeTicks is how long a namesake is reported after its last request. A node that
+	// was refused asks again every 50 ticks.
+	namesakeTicks = 120
+)
+
+// addSteps returns the steps that add a node. If a member has the node's name, the node may
+// be that member with an empty disk. It is then added as the member's replacement, and package
+// membership decides when it takes the member's place. If the member may still be running, its
+// name remains taken, and the change is later refused.
+func (r *Replica) addSteps(add wire.Step) []wire.Step {
+	all := []wire.Step{add}
+	holders := slices.DeleteFunc(slices.Clone(r.membership.Members), func(m cluster.Member) bool {
+		return m.Name != add.Member.Name
+	})
+	// At most two members may share a name. If two do already, a learner has to make room.
+	slices.SortStableFunc(holders, func(a, b cluster.Member) int {
+		return falseFirst(a.Role != cluster.Voter, b.Role != cluster.Voter)
+	})
+	for _, m := range holders {
+		silent, _ := r.peers.silence(m.ID, r.tick)
+		responds := m.ID == r.cfg.Self.ID || silent <= r.cfg.ElectionTicks
+		deadTicks := r.policy().DeadTicks
+		dead := !responds && deadTicks > 0 && silent >= deadTicks
+		// The leader has connected to the node, so nobody else is at its address.
+		wiped := m.ID != r.cfg.Self.ID && membership.AtAddressOf(add.Member, m)
+		switch {
+		case !wiped && !dead:
+			r.noteNamesake(add.Member, m)
+		case m.Role == cluster.Voter:
+			all[0].Member.Replaces = m.ID
+		case !wiped && all[0].Member.Replaces == 0 && m.Wanted != cluster.Learner:
+			// The learner can still return with its disk. A learner that must not be promoted is
+			// removed instead, because only then does the node inherit that restriction.
+			all[0].Member.Replaces = m.ID
+		case !responds:
+			all = append(all, wire.Step{Op: wire.OpRemove, Member: cluster.Member{ID: m.ID}})
+		}
+	}
+	return all
+}
+
+// noteNamesake records that node is refused because holder has its name. Repeated requests
+// cause only one event.
+func (r *Replica) noteNamesake(node, holder cluster.Member) {
+	p := &r.peers
+	p.namesakes = slices.DeleteFunc(p.namesakes, r.conflictEnded)
+	n := namesake{node: node, holder: holder.ID, last: r.tick}
+	i := slices.IndexFunc(p.namesakes, func(o namesake) bool {
+		return o.node.PeerAddr == node.PeerAddr && o.holder == holder.ID
+	})
+	switch {
+	case i >= 0:
+		p.namesakes[i] = n
+	case len(p.namesakes) < maxNamesakes:
+		p.namesakes = append(p.namesakes, n)
+		r.event(event.NameConflict{Name: node.Name, Addr: node.PeerAddr, Member: holder.ID, MemberAddr: holder.PeerAddr})
+	}
+}
+
+// conflictEnded reports whether a namesake has joined or stopped asking, or the name is free.
+func (r *Replica) conflictEnded(n namesake) bool {
+	_, joined := r.membership.Member(n.node.ID)
+	holder, _ := r.membership.Member(n.holder)
+	return joined || holder.Name != n.node.Name || r.tick-n.last > namesakeTicks
+}
+
+// whyNamesakes returns a reason for each node that is refused because of its name.
+func (r *Replica) whyNamesakes() []event.Reason {
+	var out []event.Reason
+	for _, n := range r.peers.namesakes {
+		if r.termStart == 0 || r.conflictEnded(n) {
+			continue
+		}
+		holder, _ := r.membership.Member(n.holder)
+		key, deadTicks := "name_conflict:silent", r.policy().DeadTicks
+		switch {
+		case holder.ID == r.cfg.Self.ID || r.peers.known[holder.ID].active(r.tick, r.cfg.ElectionTicks):
+			key = "name_conflict"
+		case deadTicks == 0:
+			key = "name_conflict:never"
+		}
+		out = append(out, diagnose.About(n.node.ID, n.node.PeerAddr, key,
+			"name", holder.Name, "addr", n.node.PeerAddr, "ID", holder.ID, "member addr", holder.PeerAddr,
+			"dead after", event.Span(r.millis(uint64(deadTicks)))))
+	}
+	return out
+}
