@@ -277,6 +277,12 @@ func TestHealth(t *testing.T) {
 		n.set(func(st *cluster.Status) { *st = cluster.Status{Stage: "blank", State: "forming"} })
 		n.why = []event.Reason{{Code: "seed_unreachable", Text: "waiting for seed c"}}
 	}
+	due := func(n *fakeNode) {
+		n.set(func(st *cluster.Status) {
+			st.Members = slices.Clone(st.Members)
+			st.Members[0].DueToVote = true
+		})
+	}
 	stalled := func(n *fakeNode) {
 		n.set(func(st *cluster.Status) {
 			st.Members = slices.Clone(st.Members)
@@ -302,6 +308,9 @@ func TestHealth(t *testing.T) {
 		{"no leader, but that", "/readyz?exclude=linearizable_read", leaderless, 200, "ok\n"},
 		{"no leader, one check", "/readyz/serializable_read", leaderless, 200, "ok\n"},
 		{"no member", "/readyz", blank, 503, "waiting for seed c"},
+		{"due to vote", "/health", due, 503, "doesn't vote yet"},
+		{"due to vote", "/readyz", due, 503, "[-]vote failed"},
+		{"due to vote", "/health?serializable=true", due, 200, `{"health":"true"`},
 		{"disk stalled", "/health", stalled, 503, `{"health":"false","reason":"the disk has been stalled for 12s"}`},
 		{"disk stalled", "/readyz", stalled, 503, "[-]disk failed: the disk has been stalled for 12s"},
 		{"disk stalled, which a restart doesn't mend", "/livez", stalled, 200, "ok\n"},
