@@ -41,6 +41,9 @@ func (s *Server) startBackground() {
 		}
 		s.group.Go(func() { c.Run(s.background) })
 	}
+	if !s.cfg.NoDataComparison {
+		s.group.Go(func() { s.monitor.Run(s.background) })
+	}
 	if check := s.cfg.CorruptCheck; check != (CorruptCheck{}) {
 		s.group.Go(func() {
 			if check.AtStart && s.node.Ready(s.background) == nil {

@@ -72,6 +72,11 @@ func (c *callbacks) answer(ctx context.Context, _ cluster.NodeID, req []byte) ([
 			err = fmt.Errorf("%w: %w", muster.ErrRefused, err)
 		}
 		return out, err
+	case hashcheck.MonitorRequestType:
+		if s := c.server.Load(); s != nil {
+			return s.monitor.Respond(ctx, req[1:])
+		}
+		return nil, fmt.Errorf("%w: the server is starting", muster.ErrRefused)
 	case tracing.RequestType:
 		if s := c.server.Load(); s != nil && s.tracer != nil {
 			return nil, s.tracer.Receive(req[1:])

@@ -73,8 +73,11 @@ type Config struct {
 	// SnapshotTempDir is the directory in which snapshots for clients are prepared.
 	// Default: inside the data directory.
 	SnapshotTempDir string
-	// CorruptCheck compares the data of the members.
+	// CorruptCheck stops the writes of the cluster if the data of its members differs.
 	CorruptCheck CorruptCheck
+	// NoDataComparison keeps this member from starting the background comparisons that report
+	// members whose data differs. It still takes part in those that other members start.
+	NoDataComparison bool
 	// Fatal is called when the store has failed. It must end the process and not
 	// return. Default: panic.
 	Fatal func(error)

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,9 @@ type Health struct {
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	err := s.checkAlarms(r.URL.Query()["exclude"])
+	if err == nil && !serializable {
+		err = s.checkData()
+	}
 	if err == nil && !serializable {
 		err = s.checkDisk()
 	}
@@ -68,7 +72,9 @@ func (s *Server) readyChecks() []check {
 			}
 			return nil
 		}},
-		{"data_corruption", func(context.Context) error { return s.checkAlarms([]string{pb.AlarmType_NOSPACE.String()}) }},
+		{"data_corruption", func(context.Context) error {
+			return cmp.Or(s.checkAlarms([]string{pb.AlarmType_NOSPACE.String()}), s.checkData())
+		}},
 		{"serializable_read", func(ctx context.Context) error { return s.checkRead(ctx, true) }},
 		{"linearizable_read", func(ctx context.Context) error { return s.checkRead(ctx, false) }},
 		{"disk", func(context.Context) error { return s.checkDisk() }},
@@ -81,6 +87,16 @@ func (s *Server) checkAlarms(exclude []string) error {
 	for _, a := range s.store.Alarms() {
 		if name := a.GetAlarm().String(); !slices.Contains(exclude, name) {
 			return errors.New("ALARM " + name) // as in etcd
+		}
+	}
+	return nil
+}
+
+// checkData returns an error if the data of this member differs from that of a majority.
+func (s *Server) checkData() error {
+	for _, r := range s.monitor.Why() {
+		if r.Peer == s.node.Glance().Self {
+			return errors.New(r.Text)
 		}
 	}
 	return nil

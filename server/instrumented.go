@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/hashcheck"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -22,10 +23,11 @@ type instrumentedNode struct {
 	member
 	store   *kv.Store
 	metrics *metrics.Metrics
+	monitor *hashcheck.Monitor
 }
 
-// Why returns what the node is waiting for, plus a reason for each raised alarm and for
-// an unfinished migration.
+// Why returns what the node is waiting for, plus a reason for each raised alarm, for
+// members whose data differs, and for an unfinished migration.
 func (n instrumentedNode) Why() []event.Reason {
 	var stored []event.Reason
 	if alarms := n.store.Alarms(); len(alarms) > 0 {
@@ -35,7 +37,7 @@ func (n instrumentedNode) Why() []event.Reason {
 	if n.Glance().Leader == 0 {
 		diagnose.AfterElection(stored)
 	}
-	return slices.Concat(n.member.Why(), stored)
+	return slices.Concat(n.member.Why(), n.monitor.Why(), stored)
 }
 
 // Propose passes the command to the node, and counts failed proposals in the metrics.

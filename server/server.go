@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
+	"github.com/musterhq/muster/server/internal/hashcheck"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/lockapi"
 	"github.com/musterhq/muster/server/internal/metrics"
@@ -67,6 +68,7 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: tracing is off
 	quota     *quota.Quota    // nil: none
 	leases    *lessor.Keeper
+	monitor   *hashcheck.Monitor
 	migrator  *migration.Migrator
 	advertise string // the first address for clients
 
@@ -166,15 +168,18 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	if tracer != nil {
 		node, reads = tracedNode{node, tracer}, tracedStore{reads, tracer}
 	}
+	monitor := &hashcheck.Monitor{Node: node, Store: store}
 	s := &Server{
 		cfg: cfg, log: cfg.Node.Logger, store: store, callbacks: cb, metrics: cb.metrics, tracer: tracer,
-		node:      instrumentedNode{node, store, cb.metrics},
+		node:      instrumentedNode{node, store, cb.metrics, monitor},
+		monitor:   monitor,
 		inProcess: gateway.NewInProcess(), peerTimeout: time.Second,
 		done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
+	monitor.Log = s.log
 	s.background, s.endBackground = context.WithCancel(context.Background())
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log}
@@ -201,6 +206,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
 		Node: s.node, Store: store, Size: store.Size, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
+		DataCompared:  monitor.Compared,
 		MusterVersion: muster.Version, EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS

@@ -1,4 +1,4 @@
-// Package hashcheck finds members whose keys differ from those of the others, by
+// Package hashcheck finds members whose data differs from that of the others, by
 // comparing hashes.
 package hashcheck
 
@@ -56,38 +56,79 @@ func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
 	return json.Marshal(response{Hash: h.Sum, Compacted: h.Compacted})
 }
 
+// Node has the methods of *muster.Node that this package uses.
+type Node interface {
+	ReadIndex(ctx context.Context) (uint64, error)
+	Status() *cluster.Status
+	// Ask sends a request to another member, which calls [Respond] or [Monitor.Respond].
+	Ask(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error)
+}
+
 // Checker compares the keys of all members.
 type Checker struct {
-	Node interface {
-		ReadIndex(ctx context.Context) (uint64, error)
-		Status() *cluster.Status
-		// Ask sends a request to another member, which calls [Respond].
-		Ask(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error)
-	}
+	Node  Node
 	Store Store
 	// Retry is the time after which a member that is behind is asked again.
 	Retry time.Duration
+
+	skipSlow bool          // leave out members that take much longer to hash than this one
+	hashTime time.Duration // how long this member's last hash took
+}
+
+// result is the result of comparing one hash of each member.
+type result struct {
+	Compared []cluster.NodeID `json:"compared"` // the members whose hashes were comparable
+	Differ   []cluster.NodeID `json:"differ"`   // see differing
+}
+
+func newResult(members []cluster.MemberStatus, hashes []*uint32) result {
+	r := result{Differ: differing(members, hashes)}
+	for i, h := range hashes {
+		if h != nil {
+			r.Compared = append(r.Compared, members[i].ID)
+		}
+	}
+	return r
 }
 
 // Check returns the members whose keys differ from those of more than half of all
-// members. If the keys differ, but no such majority agrees, it returns the ID 0. It
-// compares twice, so that a single bad read accuses no member.
+// members. If the keys differ, but no such majority agrees, it returns the ID 0.
 func (c *Checker) Check(ctx context.Context) ([]cluster.NodeID, error) {
-	first, err := c.compare(ctx)
-	if err != nil || len(first) == 0 {
-		return nil, err
-	}
-	second, err := c.compare(ctx)
-	return slices.DeleteFunc(second, func(id cluster.NodeID) bool { return !slices.Contains(first, id) }), err
+	r, err := confirmed(ctx, c.compare)
+	return r.Differ, err
 }
 
-func (c *Checker) compare(ctx context.Context) ([]cluster.NodeID, error) {
-	if _, err := c.Node.ReadIndex(ctx); err != nil {
-		return nil, err
+// confirmed repeats a comparison that finds a difference, so that a single bad read accuses
+// no member. The result is empty unless both find a common difference.
+func confirmed(ctx context.Context, compare func(context.Context) (result, error)) (result, error) {
+	first, err := compare(ctx)
+	if err != nil || len(first.Differ) == 0 {
+		return first, err
 	}
+	second, err := compare(ctx)
+	second.Differ = slices.DeleteFunc(second.Differ, func(id cluster.NodeID) bool {
+		return !slices.Contains(first.Differ, id)
+	})
+	if len(second.Differ) == 0 {
+		return result{}, err
+	}
+	return second, err
+}
+
+func (c *Checker) compare(ctx context.Context) (result, error) {
+	if _, err := c.Node.ReadIndex(ctx); err != nil {
+		return result{}, err
+	}
+	start := time.Now()
 	own, err := c.Store.HashKV(ctx, 0)
 	if err != nil {
-		return nil, err
+		return result{}, err
+	}
+	c.hashTime = time.Since(start)
+	if c.skipSlow {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, askTimeout+20*c.hashTime)
+		defer cancel()
 	}
 	st := c.Node.Status()
 	hashes := make([]*uint32, len(st.Members))
@@ -100,7 +141,7 @@ func (c *Checker) compare(ctx context.Context) ([]cluster.NodeID, error) {
 		group.Go(func() { hashes[i] = c.ask(ctx, m.ID, own) })
 	}
 	group.Wait()
-	return differing(st.Members, hashes), nil
+	return newResult(st.Members, hashes), nil
 }
 
 // maxAttempts bounds how often a member that is behind is asked. One member that

@@ -4,11 +4,13 @@ import (
 	"math"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -21,6 +23,9 @@ type Source struct {
 	Quota     int64                      // of the store, in bytes; 0 or less: none
 	GRPCBytes *listener.ByteCounts       // from and to gRPC clients
 	Files     Files
+
+	// DataCompared returns when the keys were last compared with another member's, or the zero time.
+	DataCompared func() time.Time
 
 	MusterVersion, EtcdVersion, EtcdClusterVersion string
 }
@@ -144,9 +149,15 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		counter("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", t.Received, "From", id)
 		counter("etcd_network_peer_sent_failures_total", "The total number of send failures from peers.", t.Dropped, "To", id)
 	}
-	reasons := map[string]int{}
+	reasons, conflict := map[string]int{}, false
 	for _, r := range c.from.Node.Why() {
 		reasons[r.Code]++
+		conflict = conflict || diagnose.IsConflict(r)
+	}
+	gauge("muster_cluster_conflict", "Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.", flag(conflict))
+	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", flag(reasons["data_differs"] > 0))
+	if t := c.from.DataCompared(); !t.IsZero() {
+		gauge("muster_data_compared_timestamp_seconds", "When the keys of this member were last compared with another member's.", float64(t.Unix()))
 	}
 	for code, n := range reasons {
 		gauge("muster_why", "Number of reasons with this code that `muster why` currently reports.", float64(n), "code", code)

@@ -107,6 +107,31 @@ groups:
             own job. Otherwise save a snapshot of each, and start the nodes of the wrong cluster with empty
             data directories.
 
+      - alert: MusterClusterConflict
+        expr: |
+          group by (cluster, namespace, job) (muster_cluster_conflict{job=~".*muster.*"} == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Nodes with one cluster name hold different histories.
+          description: "Nodes of {{ $labels.job }} belong to different clusters, or were restored from different snapshots."
+          runbook: >-
+            Run `muster why` on each node. Decide which data to keep, and start the other nodes with empty
+            data directories. Save a snapshot of each cluster that has taken writes first.
+
+      - alert: MusterDataDiffers
+        expr: |
+          group by (cluster, namespace, job) (muster_data_differs{job=~".*muster.*"} == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The data of the members differs.
+          description: "Members of {{ $labels.job }} return different data for the same revision."
+          runbook: >-
+            Run `muster why` to see which member differs. Stop it, and start it with an empty data directory.
+
       - alert: MusterFrequentLeaderChanges
         expr: |
           max by (cluster, namespace, job) (increase(etcd_server_leader_changes_seen_total{job=~".*muster.*"}[15m])) > 6

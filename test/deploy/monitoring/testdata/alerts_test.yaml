@@ -229,6 +229,45 @@ tests:
                 its own job. Otherwise save a snapshot of each, and start the nodes of the wrong cluster with
                 empty data directories.
 
+  - name: MusterClusterConflict fires for the affected cluster
+    interval: 1m
+    input_series:
+      - series: muster_cluster_conflict{job="muster", namespace="a", instance="n1"}
+        values: 1x90
+      - series: muster_cluster_conflict{job="muster", namespace="b", instance="n1"}
+        values: 0x90
+    alert_rule_test:
+      - {alertname: MusterClusterConflict, eval_time: 0m, exp_alerts: []}
+      - alertname: MusterClusterConflict
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: critical}
+            exp_annotations:
+              summary: Nodes with one cluster name hold different histories.
+              description: Nodes of muster belong to different clusters, or were restored from different snapshots.
+              runbook: >-
+                Run `muster why` on each node. Decide which data to keep, and start the other nodes with empty
+                data directories. Save a snapshot of each cluster that has taken writes first.
+
+  - name: MusterDataDiffers fires for the affected cluster
+    interval: 1m
+    input_series:
+      - series: muster_data_differs{job="muster", namespace="a", instance="n1"}
+        values: 1x90
+      - series: muster_data_differs{job="muster", namespace="b", instance="n1"}
+        values: 0x90
+    alert_rule_test:
+      - {alertname: MusterDataDiffers, eval_time: 0m, exp_alerts: []}
+      - alertname: MusterDataDiffers
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: critical}
+            exp_annotations:
+              summary: The data of the members differs.
+              description: Members of muster return different data for the same revision.
+              runbook: >-
+                Run `muster why` to see which member differs. Stop it, and start it with an empty data directory.
+
   - name: MusterFrequentLeaderChanges fires for the affected cluster
     interval: 1m
     input_series:

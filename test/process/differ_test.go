@@ -1,0 +1,82 @@
+package process
+
+import (
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/testproc"
+	"github.com/musterhq/muster/server"
+)
+
+// exportsMetric waits until a line of m's metrics begins with the text.
+func exportsMetric(t *testing.T, m *member, text string) {
+	t.Helper()
+	eventually(t, m.name+" exports "+text, func() bool {
+		resp, err := (&http.Client{Timeout: attempt}).Get("http://" + m.client + "/metrics")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		b, _ := io.ReadAll(resp.Body)
+		return strings.Contains(string(b), "\n"+text)
+	})
+}
+
+// Without any flag and without further writes, a member that has one revision too many is
+// reported. The other members go on serving.
+func TestDifferingMemberIsReportedByDefault(t *testing.T) {
+	t.Parallel()
+	ms := formed(t)
+	put(t, dial(t, ms...), "a", "1")
+	bad := ms[2]
+	same(t, ms[0], bad)
+	bad.term()
+	tamper(t, filepath.Join(bad.dir, "machine"))
+	bad.start()
+	for _, m := range ms {
+		logsError(t, m, "the data of n3 differs")
+		exportsMetric(t, m, "muster_data_differs 1")
+		eventually(t, "only n3 is unhealthy", func() bool {
+			var h server.Health
+			return m.get("/health", &h) == nil && (h.Health == "false") == (m == bad)
+		})
+	}
+	put(t, dial(t, ms[0]), "a", "2")
+	bad.discardData()
+	bad.start()
+	for _, m := range ms {
+		exportsMetric(t, m, "muster_data_differs 0")
+	}
+}
+
+// A store that a release has written compares equal to one that today's build has written.
+func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
+	t.Parallel()
+	ms := founders(t, len(testproc.Releases)+1)
+	for i, release := range testproc.Releases {
+		ms[i+1].binary = release.Muster(t)
+	}
+	for _, m := range ms {
+		m.start()
+	}
+	ready(t, ms...)
+	writeReleased(t, dial(t, ms[0]))
+	exportsMetric(t, ms[0], "muster_data_compared_timestamp_seconds")
+	for _, m := range ms[1:] {
+		m.term()
+		m.binary = ms[0].binary
+		m.start()
+		ready(t, m)
+	}
+	for _, m := range ms {
+		exportsMetric(t, m, "muster_data_compared_timestamp_seconds")
+	}
+	for _, m := range ms {
+		if strings.Contains(m.Output(), "data_differs") {
+			t.Errorf("%s reports a difference", m.name)
+		}
+	}
+}
