@@ -63,9 +63,9 @@ type Member struct {
 	Zone        string      `json:"zone,omitempty"`
 	Role        Role        `json:"role"`
 
-	// Replaces is the ID of this member's predecessor: a voter that had the same name and lost
-	// its disk. Replaces is 0 if there is no predecessor, or once the predecessor has been
-	// removed.
+	// Replaces is the ID of this member's predecessor: a member with the same name that lost its
+	// disk, or was silent for [Policy.DeadAfter]. Replaces is 0 if there is no predecessor, or
+	// once the predecessor has been removed.
 	Replaces NodeID `json:"replaces,omitempty"`
 
 	// Alias is the ID under which the member was announced (see [Announced]),

@@ -22,7 +22,8 @@ type Policy struct {
 	// it. The default is the current target number of voters (see TargetVoters).
 	Floor int `json:"floor,omitempty"`
 	// Stability is how long a learner must have responded without interruption
-	// before it is promoted. The default is 10 heartbeats.
+	// before it is promoted. The default is 10 heartbeats. A learner that fills the place
+	// of a removed or wiped voter doesn't wait.
 	Stability Duration `json:"stability,omitempty"`
 	// DeadAfter is how long a voter must be silent before a learner is promoted in its place.
 	// The silent voter is demoted to a learner. The default is 30 seconds.

@@ -65,13 +65,13 @@ func printMembers(w io.Writer, list []memberRow) {
 		}
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Replaces, b.Replaces))
 	})
-	replaces := map[cluster.NodeID]cluster.NodeID{}
+	byID := map[cluster.NodeID]cluster.Member{}
 	for _, m := range list {
-		replaces[m.ID] = m.Replaces
+		byID[m.ID] = cluster.Member{PeerAddr: m.PeerAddr, Replaces: m.Replaces}
 	}
 	var rows [][]string
 	for _, m := range list {
-		role, note := m.Role.String(), replacementNote(m.ID, replaces)
+		role, note := m.Role.String(), replacementNote(m.ID, byID)
 		if m.Leader {
 			role = "leader"
 		}

@@ -51,9 +51,9 @@ func printStatus(w io.Writer, st server.ClusterStatus) {
 	slices.SortStableFunc(st.Members, func(a, b server.MemberLine) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Replaces, b.Replaces))
 	})
-	replaces := map[cluster.NodeID]cluster.NodeID{}
+	byID := map[cluster.NodeID]cluster.Member{}
 	for _, m := range st.Members {
-		replaces[m.ID] = m.Replaces
+		byID[m.ID] = cluster.Member{PeerAddr: m.PeerAddr, Replaces: m.Replaces}
 	}
 	known := func(n uint64) string {
 		if n == 0 {
@@ -69,7 +69,7 @@ func printStatus(w io.Writer, st server.ClusterStatus) {
 		}
 		rows = append(rows, []string{
 			m.ID.String(), m.Name, role, dash(m.ClientAddr), m.PeerAddr,
-			known(m.Match), known(m.Committed), known(m.Applied), memberNotes(m, replacementNote(m.ID, replaces)),
+			known(m.Match), known(m.Committed), known(m.Applied), memberNotes(m, replacementNote(m.ID, byID)),
 		})
 	}
 	table(w, []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "#MATCH", "#COMMITTED", "#APPLIED", ""}, rows)
@@ -99,15 +99,19 @@ func memberNotes(m server.MemberLine, replacement string) string {
 
 // replacementNote returns a note that marks the member id as replaced or as a replacement,
 // or "" if it is neither. The note is needed because a member that lost its disk has the
-// same name as its replacement. The map gives the ID of each member's predecessor, or 0.
-func replacementNote(id cluster.NodeID, replaces map[cluster.NodeID]cluster.NodeID) string {
-	for other, old := range replaces {
-		if old == id {
-			return fmt.Sprintf("lost its disk; %s replaces it", other)
+// same name as its replacement. Only a replacement at the same address shows that a disk is lost.
+func replacementNote(id cluster.NodeID, byID map[cluster.NodeID]cluster.Member) string {
+	m := byID[id]
+	for otherID, other := range byID {
+		switch {
+		case other.Replaces != id && m.Replaces != otherID:
+		case other.PeerAddr != m.PeerAddr:
+			return fmt.Sprintf("shares its name with %s", otherID)
+		case other.Replaces == id:
+			return fmt.Sprintf("lost its disk; %s replaces it", otherID)
+		default:
+			return fmt.Sprintf("new disk; replaces %s", otherID)
 		}
-	}
-	if _, exists := replaces[replaces[id]]; exists {
-		return fmt.Sprintf("new disk; replaces %s", replaces[id])
 	}
 	return ""
 }
