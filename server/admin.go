@@ -138,6 +138,13 @@ func (s *Server) remove(ctx context.Context, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A removal can't be undone, so don't guess between a member and its replacement.
+	for _, other := range s.node.Status().Members {
+		if other.Name == r.PathValue("id") && other.ID != m.ID {
+			return nil, fmt.Errorf("%w: the members %s and %s are both named %s; use the ID that `muster members` shows",
+				muster.ErrRefused, m.ID, other.ID, m.Name)
+		}
+	}
 	remove := s.node.Remove
 	if isSet(r, "below_floor") {
 		remove = s.node.RemoveBelowFloor

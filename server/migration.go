@@ -67,13 +67,13 @@ func whyMigration(r *record.Record) []event.Reason {
 	case !r.ReadOnly():
 		return nil
 	case r.Difference() != "":
-		return []event.Reason{diagnose.Reason("migration_differs", "difference", r.Difference())}
+		key = "migration_differs"
 	case r.Phase == record.Aborted:
 		key = "migration_aborted"
 	case r.Incomplete():
 		key = "migrating:copying"
 	}
-	return []event.Reason{diagnose.Reason(key, "endpoints", strings.Join(r.Source.Endpoints, ","))}
+	return []event.Reason{diagnose.Reason(key, "endpoints", strings.Join(r.Source.Endpoints, ","), "difference", r.Difference())}
 }
 
 // idleWhileMigrating wraps the node for the lessor and the compactor. During a migration

@@ -17,11 +17,7 @@ import (
 // letIn has a stranger join.
 func letIn(t *testing.T, c *mustertest.Cluster, s *stranger) {
 	t.Helper()
-	c.Until(t.Context(), s.self.Name+" is let in", func() bool {
-		join := wire.Request{Join: &wire.Join{Self: s.self, Cluster: "muster"}}
-		resp, _, err := s.tr.Call(t.Context(), mustertest.Addr("n1"), 0, join)
-		return err == nil && resp.Join != nil && resp.Join.Status == wire.JoinDone
-	})
+	c.Until(t.Context(), s.self.Name+" is let in", func() bool { return s.join(t.Context()) })
 }
 
 // clockSkew: n4 is no more than a clock, three seconds ahead.

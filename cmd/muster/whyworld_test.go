@@ -34,7 +34,7 @@ func (f *firewall) config(name string, c *muster.Config) {
 }
 
 // close also breaks the connection that is there.
-func (f *firewall) close(c *mustertest.Cluster, from, to string) {
+func (f *firewall) close(c interface{ Cut(a, b string) }, from, to string) {
 	f.mu.Lock()
 	f.closed[[2]string{from, mustertest.Addr(to)}] = true
 	f.mu.Unlock()
@@ -108,6 +108,13 @@ func newStranger(t *testing.T, c *mustertest.Cluster, name string, hello func(*w
 	return s
 }
 
+// join asks n1 to add the stranger to its cluster, and reports whether n1 has done so.
+func (s *stranger) join(ctx context.Context) bool {
+	join := wire.Request{Join: &wire.Join{Self: s.self, Cluster: "muster"}}
+	resp, _, err := s.tr.Call(ctx, mustertest.Addr("n1"), 0, join)
+	return err == nil && resp.Join != nil && resp.Join.Status == wire.JoinDone
+}
+
 func (s *stranger) Hello() wire.Hello {
 	h := wire.Hello{Protocol: wire.MinProtocol, Cluster: "muster", Self: s.self, Stage: wire.Blank, Epoch: 1, Boots: []string{"b"}}
 	if s.hello != nil {
@@ -146,11 +153,7 @@ func crowd(t *testing.T) *mustertest.Cluster {
 	c := led(t, mustertest.Options{Config: func(_ string, c *muster.Config) { c.ElectionTimeout = 2 * time.Second }})
 	for i := range 8 {
 		s := newStranger(t, c, fmt.Sprintf("s%d", i), nil)
-		c.Until(t.Context(), s.self.Name+" is let in", func() bool {
-			join := wire.Request{Join: &wire.Join{Self: s.self, Cluster: "muster"}}
-			resp, _, err := s.tr.Call(t.Context(), mustertest.Addr("n1"), 0, join)
-			return err == nil && resp.Join != nil && resp.Join.Status == wire.JoinDone
-		})
+		c.Until(t.Context(), s.self.Name+" is let in", func() bool { return s.join(t.Context()) })
 	}
 	for i := range 4 {
 		c.Start(fmt.Sprintf("j%d", i+1))

@@ -11,7 +11,7 @@ import (
 //
 // A member that can't reach a peer does not know whether the peer is down, and may advise
 // giving it up. If another member's report shows that the peer runs, that advice is
-// replaced by the advice to repair the network.
+// replaced by the advice to repair the network or the peer's disk.
 func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey) {
 	running := map[cluster.NodeID]bool{status.Self.ID: true}
 	for _, w := range survey.Members {
@@ -22,9 +22,24 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 			running[r.Peer] = true
 		}
 	}
-	adviseRepair(status, status.Self.Name, own, running)
-	for _, w := range survey.Members {
+	reports := append([]event.Witness{{ID: status.Self.ID, Name: status.Self.Name, Reasons: own}}, survey.Members...)
+	for _, w := range reports {
 		adviseRepair(status, w.Name, w.Reasons, running)
+		if slices.ContainsFunc(w.Reasons, func(r event.Reason) bool { return r.Code == "disk_stalled" || r.Code == "disk_full" }) {
+			adviseDisk(w, reports)
+		}
+	}
+}
+
+// adviseDisk replaces the advice about a member that runs, but seems absent to the leader
+// because it can't write to its disk.
+func adviseDisk(member event.Witness, reports []event.Witness) {
+	for _, w := range reports {
+		for i, r := range w.Reasons {
+			if r.Peer == member.ID && r.Code != "peer_unreachable" && slices.Contains(absenceCodes, r.Code) {
+				w.Reasons[i].WayOut = fill(adviceParts["first:disk"], []any{"name", member.Name})
+			}
+		}
 	}
 }
 

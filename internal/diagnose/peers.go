@@ -58,6 +58,7 @@ func whyPeers(s *State) (out []event.Reason) {
 // linkProblem returns the name of the message template (see [Reason]) that explains why the
 // connection with p doesn't work, or "" if there is nothing to report.
 func linkProblem(s *State, p Peer) string {
+	member, _ := s.Membership.Member(p.Peer)
 	replaced := func(m cluster.Member) bool { return m.Replaces == p.Peer }
 	switch {
 	case p.Connected && !p.Hears() && p.For >= reportDelay && p.Silence() >= reportDelay:
@@ -76,6 +77,8 @@ func linkProblem(s *State, p Peer) string {
 		return "" // the member came back with a new disk, and the leader explains that
 	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0:
 		return "other_node_there:no_leader"
+	case p.Refusal.Code == wire.RefusedNotMe && member.Replaces != 0 && member.Replaces == p.Refusal.From.NodeID:
+		return "other_node_there:returned"
 	case p.Refusal.Code == wire.RefusedNotMe:
 		return "other_node_there"
 	case p.Refusal.Code.Temporary() && p.For < reportDelay:

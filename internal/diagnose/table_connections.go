@@ -10,6 +10,8 @@ var connectionRows = []row{
 	{"other_node_there", "another node than {name} ({ID}) responds at its address {addr}: {name} has lost its disk, or another node has taken over its address",
 		"start {name} again with its data directory. If its data is gone, a new node with the same name takes " +
 			"its place; or add another member, and then run `muster remove {ID}`"},
+	{"other_node_there:returned", "{name} runs at {addr} with its earlier data directory again, but the cluster still lists the node that was to replace it ({ID})",
+		"leave {name} running, and run `muster remove {ID}`"},
 	{"other_node_there:no_leader", "",
 		"start {name} again with its data directory; if its data is gone, follow the advice for the missing leader"},
 	{"tls_certificate_expired", noTLS,

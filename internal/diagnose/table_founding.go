@@ -23,7 +23,8 @@ var foundingRows = []row{
 	{"version_differs:refused", "{node} and this node have no protocol version in common", ""},
 	{"same_node_twice", "the addresses {other addr} and {addr} lead to the same node",
 		"list every founder once; if these are two nodes, one has a copy of the other's data directory, which must be emptied"},
-	{"same_name", "the nodes at {other addr} and {addr} have the same name", "give one of them another --name"},
+	{"same_name", "the nodes at {other addr} and {addr} have the same name",
+		"start one of them with another --name and an empty data directory"},
 	{"same_address", "the nodes at {other addr} and {addr} advertise the same peer address",
 		"start each with a --peer-advertise at which the others can reach it"},
 	{"not_a_seed", "this node is not one of the seeds {seeds}; it will join the cluster when they have founded it",
@@ -47,16 +48,19 @@ var foundingRows = []row{
 	{"accepted_genesis_blocks:abandoned", "{accepted} agreed to found a cluster that an operator has abandoned on this node",
 		"start those nodes with empty data directories; they are in no cluster, so no data is lost"},
 	{"accepted_genesis_blocks:unreadable", "one of the founders has stored the founding of a cluster in a format that this version can't read",
-		"start the version of muster that wrote it on that founder"},
+		"start all founders with the version of muster that wrote it"},
 	{"conflict_accepted_genesis", "{node} is in cluster {its cluster}, but this node has agreed to found cluster {accepted cluster} with {co-founders}; that cluster may exist too",
 		"start one of those nodes with its data; if they are gone for good, start this node with " + emptyAndJoin},
 	{"single_after_accept", "this node has agreed to found a cluster with {co-founders}, so it doesn't found another one alone",
 		"start it with its previous seeds; if the other founders are gone for good, start it with an empty data " +
 			"directory"},
 	{"conflict_two_clusters", "there are different clusters named \"{cluster name}\": {clusters}; this node joins neither",
-		"stop or rename the wrong cluster, or remove its addresses from the seeds"},
+		"stop the wrong cluster, or restart this node without its addresses in the seeds"},
 	{"conflict_two_clusters:member", "two clusters are named \"{cluster name}\": this node is in {cluster}, and {members} in {other cluster}; two clusters can't be merged",
-		"keep the cluster that has the data: stop the nodes of the other one and start them with empty data directories, so that they join; or keep both, and remove the addresses of each from the seeds and the discovery of the other"},
+		"keep the cluster that has the data: save a snapshot of the other one, stop all its nodes, and start " +
+			"each with " + emptyAndJoin +
+			"; or keep both, and restart their nodes without the addresses of the other cluster in the seeds and the " +
+			"discovery"},
 	{"cluster_silent", "{node} is in cluster {its cluster} but has not responded for {time}",
 		"start that node again, or repair the network to it; if its cluster is gone for good, restart this node"},
 	{"rolled_back", "a cluster has this node as a voter, but this data directory doesn't contain that cluster: it is an old copy",

@@ -10,7 +10,8 @@ var joiningRows = []row{
 	{"no_cluster_found:refused", "this node was started with --join-only to join cluster \"{cluster name}\", but was refused by {addresses}",
 		"fix the cause that each refusal names"},
 	{"join_pending", "this node has asked to join cluster {cluster}: {cause}",
-		"the leader of that cluster has to accept the request; run `muster why` on one of its members"},
+		"wait for the leader of that cluster to accept the request; if it takes long, run `muster why` on one of " +
+			"its members"},
 	{"join_pending:no_leader", "",
 		"a node can't join without a leader: run `muster why` on a member that has its data, to see which voters " +
 			"to start. If they are lost for good, it shows how to use `muster recover force-new`"},

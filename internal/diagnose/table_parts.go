@@ -25,13 +25,18 @@ var parts = map[Part]string{
 
 // adviceParts holds the reusable phrases that name a step for the operator.
 var adviceParts = map[Part]string{
+	"first:disk":   "{name} is running, but can't write: follow the advice for its disk",
 	"first:leader": "nothing can be done about this without a leader: follow the advice for the missing leader first",
 
 	"again:start":  "start it again",
 	"again:stuck":  "wait if {name} is receiving a snapshot; otherwise repair its disk, or the network from the leader to it",
 	"again:repair": "repair the disk of {name}",
 
-	"start:down":    "start the voters that are down: {down}",
+	"remove:now": "if it is gone for good, run `muster remove {name or ID}`",
+	"remove:after_adding": "if it is gone for good, add a member, wait until that is ready to vote, and run " +
+		"`muster remove {name or ID}`",
+
+	"start:down":    "start the voters that are down, or repair the connections to them: {down}",
 	"start:stalled": "repair the stalled disks of {down}",
 	"start:wiped":   "wait until the members with new disks take the places of {down}",
 

@@ -219,7 +219,28 @@ func (v *view) reason(m MemberState, code string) event.Reason {
 		return v.about(m, code, "preferred", strings.Join(v.policy.LeaderZones[:v.zoneRank(m)], " or "))
 	}
 	return v.about(m, code, "ID", m.Member.ID, "other ID", other.Member.ID,
-		"a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m))
+		"a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m),
+		"or remove it", v.removalAdvice(m))
+}
+
+// removalAdvice returns the phrase that says how to remove m if it is gone for good.
+func (v *view) removalAdvice(m MemberState) diagnose.Part {
+	if m.Member.Role == cluster.Voter && !m.Active {
+		if _, refused := v.removeVoter(m); refused != nil {
+			return "remove:after_adding"
+		}
+	}
+	return "remove:now"
+}
+
+// nameOrID returns the argument that selects m in a command: its name, or its ID if another
+// member has the same name.
+func (v *view) nameOrID(m MemberState) string {
+	namesake := func(o MemberState) bool { return o.Member.ID != m.Member.ID && o.Member.Name == m.Member.Name }
+	if _, shared := first(v.Members, namesake); shared {
+		return m.Member.ID.String()
+	}
+	return name(m)
 }
 
 // about fills in a message template like [diagnose.Reason]. It adds placeholder values that
@@ -232,7 +253,7 @@ func (v *view) about(m MemberState, key string, facts ...any) event.Reason {
 		absent, again = "absent:stuck", "again:stuck"
 	}
 	facts = append(facts, v.facts()...)
-	return diagnose.About(m.Member.ID, m.Member.PeerAddr, key, append(facts,
+	return diagnose.About(m.Member.ID, m.Member.PeerAddr, key, append(facts, "name or ID", v.nameOrID(m),
 		"member", label(v.Members, m), "name", name(m), "zone", zoneText(m), "behind", v.LastIndex-min(m.Match, v.LastIndex), "last", v.LastIndex,
 		"does not respond", absent, "start it again", again, "silent", v.span(m.SilentTicks), "active time", v.span(m.ActiveTicks))...)
 }

@@ -61,7 +61,7 @@ func (m *Member) StandDown() []wire.Step { return m.rep.StandDown() }
 // the ID is 0, to the voter with the longest log. [Member.InCluster] must be true.
 func (m *Member) TransferLeadership(to cluster.NodeID) wire.ChangeReply {
 	if why := m.rep.Transfer(to); why != nil {
-		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text}
+		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
 	}
 	return wire.ChangeReply{Status: wire.ChangeApplied}
 }
