@@ -31,7 +31,7 @@ func Back(ctx context.Context, from, to record.Cluster, options record.Switch, r
 	defer keeping.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	keeping.Go(func() { b.keeper.run(ctx, to) })
+	keeping.Go(func() { b.keeper.run(ctx, from, to) })
 	for attempt := 0; ; attempt++ {
 		if revision, err = b.attempt(ctx, from, to, attempt); err == nil {
 			return revision, nil
@@ -116,11 +116,11 @@ type back struct {
 }
 
 func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int) (last int64, err error) {
-	if b.muster, err = connect(ctx, from, attempt); err != nil {
+	if b.muster, err = preferLeader(ctx, from, attempt); err != nil {
 		return 0, err
 	}
 	defer b.muster.close()
-	if b.etcd, err = connect(ctx, to, attempt); err != nil {
+	if b.etcd, err = preferLeader(ctx, to, attempt); err != nil {
 		return 0, err
 	}
 	defer b.etcd.close()
@@ -141,6 +141,14 @@ func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int
 		})
 	})
 	return last, err
+}
+
+// preferLeader is like connect, but connects to the leader if it is among the endpoints.
+func preferLeader(ctx context.Context, c record.Cluster, first int) (*remote, error) {
+	if r := connectToLeader(ctx, c); r != nil {
+		return r, nil
+	}
+	return connect(ctx, c, first) // for its error
 }
 
 // probe reads from both clusters until an error occurs. A watch or a download would not
@@ -253,13 +261,13 @@ func (b *back) synchronize(ctx context.Context, last bool) error {
 	if err := b.compare(ctx); err != nil {
 		return err
 	}
-	if err := b.syncLeases(ctx, last); err != nil {
-		return err
-	}
 	if last { // a client may just have renewed its lease in muster
 		if err := b.keeper.renewAll(ctx); err != nil {
 			return err
 		}
+	}
+	if err := b.syncLeases(ctx, last); err != nil {
+		return err
 	}
 	theirs, err := b.etcd.revision(ctx)
 	if err != nil {

@@ -24,7 +24,7 @@ func (b *back) prepareLeases(ctx context.Context, changes []*mvccpb.KeyValue) er
 			continue
 		}
 		revision := max(c.ModRevision, b.newest.Load())
-		switch err := b.copyLease(ctx, c.Lease); {
+		switch err := b.copyLease(ctx, c.Lease, 0); {
 		case err == nil:
 			b.leaseCopiedAt[c.Lease] = revision
 		case !errors.Is(err, errOtherTTL): // the replay has yet to delete the keys of the earlier lease
@@ -35,10 +35,11 @@ func (b *back) prepareLeases(ctx context.Context, changes []*mvccpb.KeyValue) er
 }
 
 // copyLease makes sure that etcd has a lease with the ID and the TTL that it has in muster.
-// If muster has already revoked the lease, any TTL will do.
-func (b *back) copyLease(ctx context.Context, id int64) error {
+// If muster has already revoked the lease, any TTL will do. known is the TTL that the lease
+// is known to have in etcd, or 0.
+func (b *back) copyLease(ctx context.Context, id, known int64) error {
 	ours, err := b.muster.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
-	if err != nil {
+	if err != nil || known != 0 && known == ours.GrantedTTL {
 		return err
 	}
 	theirs, err := b.etcd.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id})
@@ -84,7 +85,8 @@ func (b *back) readMinTTL(ctx context.Context) error {
 
 // syncLeases grants and revokes leases in etcd to match those in muster. Replaying watch
 // events is not enough, because a lease without keys causes no events. If all is true,
-// syncLeases also compares the TTL of the leases that both sides have.
+// syncLeases also compares the TTL of the leases that both sides have; the keeper must just
+// have renewed them.
 func (b *back) syncLeases(ctx context.Context, all bool) error {
 	b.replaying.Lock() // a lease must not get a key just before it is revoked
 	defer b.replaying.Unlock()
@@ -100,8 +102,10 @@ func (b *back) syncLeases(ctx context.Context, all bool) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(concurrency)
 	for id := range ours {
-		if all || !theirs[id] {
-			group.Go(func() error { return b.copyLease(groupCtx, id) })
+		if !theirs[id] {
+			group.Go(func() error { return b.copyLease(groupCtx, id, 0) })
+		} else if all {
+			group.Go(func() error { return b.copyLease(groupCtx, id, b.keeper.ttl(id)) })
 		}
 	}
 	for id := range theirs {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	renewBatch     = 2048 // leases that are renewed before the most urgent ones are chosen again
-	renewPerStream = 256  // etcd handles the requests of one stream one at a time
+	renewBatch     = 1024 // leases that are renewed before the most urgent ones are chosen again
+	renewPerStream = 128  // etcd handles the requests of one stream one at a time
 	renewInterval  = 100 * time.Millisecond
 	listInterval   = 2 * time.Second
 )
@@ -25,6 +25,8 @@ const (
 // longer than the shortest TTL, so each is renewed after a third of its own TTL, and those
 // that expire first go first.
 type keeper struct {
+	order map[int64]int // by lease ID: its place in the order of expiry in muster, from 1
+
 	mu     sync.Mutex
 	leases map[int64]keptLease
 	since  time.Time // a lease that was last renewed before this time is due, whatever its TTL
@@ -39,9 +41,19 @@ type keptLease struct {
 
 // run renews leases until ctx ends. It has its own connection, so that it goes on while
 // muster is unavailable.
-func (k *keeper) run(ctx context.Context, c record.Cluster) {
+func (k *keeper) run(ctx context.Context, from, to record.Cluster) {
+	// Only a leader lists leases in the order of their expiry, and the endpoints may not
+	// include etcd's leader. muster's order is the next best.
+	if muster := connectToLeader(ctx, from); muster != nil {
+		list, _ := muster.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
+		muster.close()
+		k.order = map[int64]int{}
+		for i, l := range list.GetLeases() {
+			k.order[l.ID] = i + 1
+		}
+	}
 	for ctx.Err() == nil {
-		if etcd := connectToLeader(ctx, c); etcd != nil {
+		if etcd := connectToLeader(ctx, to); etcd != nil {
 			_ = k.renewThrough(ctx, etcd) // the replay reports an unavailable etcd, and an expired lease
 			etcd.close()
 		}
@@ -62,8 +74,7 @@ func connectToLeader(ctx context.Context, c record.Cluster) (best *remote) {
 			if err != nil {
 				return
 			}
-			st, err := pb.NewMaintenanceClient(r.conn).Status(ctx, &pb.StatusRequest{})
-			leads := err == nil && st.Leader == st.Header.GetMemberId()
+			leads := r.leads(ctx)
 			mu.Lock()
 			defer mu.Unlock()
 			if leads {
@@ -81,6 +92,12 @@ func connectToLeader(ctx context.Context, c record.Cluster) (best *remote) {
 	return best
 }
 
+// leads reports whether the member is known to be its cluster's leader.
+func (r *remote) leads(ctx context.Context) bool {
+	st, err := pb.NewMaintenanceClient(r.conn).Status(ctx, &pb.StatusRequest{})
+	return err == nil && st.Leader == st.Header.GetMemberId()
+}
+
 // renewThrough renews leases until an error occurs or etcd elects a leader.
 func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 	var term uint64
@@ -89,6 +106,9 @@ func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 			list, err := etcd.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
 			if err != nil || term != 0 && list.Header.GetRaftTerm() != term {
 				return err
+			}
+			if term == 0 && !etcd.leads(ctx) { // leases that have ended in muster come first
+				slices.SortFunc(list.Leases, func(a, b *pb.LeaseStatus) int { return k.order[a.ID] - k.order[b.ID] })
 			}
 			term, listed = list.Header.GetRaftTerm(), time.Now()
 			k.addListed(list.Leases)
@@ -108,9 +128,8 @@ func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 	return ctx.Err()
 }
 
-// addListed adds the leases that k does not know yet. Their TTL is unknown, but etcd's
-// leader lists them in the order of their expiry, and after its start it spaces out their
-// expiry to less than 1,000 a second.
+// addListed adds the leases that k does not know yet, the most urgent first. Their TTL is
+// unknown, but a new leader of etcd lets fewer than 1,000 leases expire in a second.
 func (k *keeper) addListed(list []*pb.LeaseStatus) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -134,6 +153,13 @@ func (k *keeper) note(id, seconds int64, sent time.Time) {
 	default:
 		k.leases[id] = keptLease{id: id, ttl: ttl, renewed: sent, expires: sent.Add(ttl)}
 	}
+}
+
+// ttl returns the TTL, in seconds, that etcd reported when it last renewed a lease, or 0.
+func (k *keeper) ttl(id int64) int64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return int64(k.leases[id].ttl / time.Second)
 }
 
 // due returns the leases to renew next.

@@ -70,7 +70,7 @@ func (b *back) write(ctx context.Context, changes []*mvccpb.KeyValue) (*pb.Respo
 			guard = []*pb.Compare{{Key: c.Key, Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: revision}}
 		}
 	}
-	if size <= stepBytes {
+	if size <= 2<<20 { // by default, etcd refuses more
 		if header, err := b.commit(ctx, guard, plainOps(changes)); !breaksRules(err) {
 			return header, err
 		}

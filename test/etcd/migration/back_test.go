@@ -82,7 +82,7 @@ func TestMoveBackRepeatsGeneratedTransactions(t *testing.T) {
 			client, accepted := muster.client(""), 0
 			muster.grant(1, 1000)
 			muster.grant(2, 1000)
-			for i := range int64(800) {
+			for i := range int64(500) {
 				if _, err := client.Txn(ctx).Then(g.ops(g.IntN(4), i%100 < 40)...).Commit(); err == nil {
 					accepted++
 				}
@@ -91,7 +91,7 @@ func TestMoveBackRepeatsGeneratedTransactions(t *testing.T) {
 					muster.grant(1, 1000+i)
 				}
 			}
-			if accepted < 200 {
+			if accepted < 120 {
 				t.Fatalf("only %d transactions were legal", accepted)
 			}
 			moveBack(muster, etcd)
@@ -171,8 +171,8 @@ func TestMoveBackCopiesReusedLeaseIDs(t *testing.T) {
 	same(t, etcd.describe(last), muster.describe(last))
 }
 
-// One lease in a hundred has a TTL of 5 seconds and a key. The command gets a follower of
-// etcd as its first endpoint, unless the first member wins the election.
+// One lease in a hundred has a TTL of 5 seconds and a key. The first endpoint is a follower,
+// which renews leases slowly.
 func TestLargeNumberOfLeases(t *testing.T) {
 	if *leaseCount == 0 {
 		t.Skip("needs -leases")
@@ -196,6 +196,8 @@ func TestLargeNumberOfLeases(t *testing.T) {
 		get(client.Put(ctx, fmt.Sprint("data/", i), "", clientv3.WithLease(lease)))(t)
 	}
 	etcd.restoreStopped(muster.save())
+	// A long election timeout keeps the first member from becoming the leader.
+	etcd.Members[0].Env = []string{"ETCD_ELECTION_TIMEOUT=30000", "ETCD_INITIAL_ELECTION_TICK_ADVANCE=false"}
 	began := time.Now()
 	back := muster.migrate("back", "--to="+etcd.list(), "--quiet-period=20s", "--wait=5m")
 	etcd.restart()

@@ -1,6 +1,8 @@
 package migration
 
 import (
+	"os"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -64,6 +66,19 @@ func TestDifferenceIsPermanent(t *testing.T) {
 	muster.retry("migrate", "abort")
 	muster.migrate("--from="+etcd.list()).expect(1, "etcd went back")
 	muster.migrate("finish").expect(1, "etcd went back")
+
+	// Follow the advice of `muster why`.
+	if out := muster.muster("why"); !strings.Contains(out, "given up") || !strings.Contains(out, "empty data directories") {
+		t.Errorf("muster why: %s", out)
+	}
+	muster.kill()
+	for _, m := range muster.Members {
+		must(t, os.RemoveAll(m.Dir))
+	}
+	muster.restart()
+	muster.follow(etcd)
+	muster.retry("migrate", "finish", "--stop-writes")
+	muster.put("a=2")
 }
 
 // A restored etcd can have other passwords and TTLs under the same revisions and lease IDs.

@@ -229,6 +229,22 @@ func TestLiveMoveOverTLS(t *testing.T) {
 	if out := muster.muster("get", "k"); !strings.Contains(out, "over TLS") {
 		t.Errorf("muster get: %s", out)
 	}
+	run(t, muster.Members[0].Binary(), append(tls, "put", "k", "by the watch", "--endpoint="+etcd.list())...)
+	muster.migrate("finish", "--stop-writes").expect(0, "yes, compared at revision 3")
+}
+
+func TestLiveMoveBackOverTLS(t *testing.T) {
+	t.Parallel()
+	ca := testcert.New(t, "both")
+	pair := ca.Issue("client", -time.Hour, time.Hour)
+	files := system.Files{CA: ca.File, Cert: pair.Cert, Key: pair.Key}
+	etcd, muster := start(t, etcdKind().TLS(files), 1), start(t, system.Muster.TLS(files), 1)
+	flags := []string{"--cacert=" + ca.File, "--cert=" + pair.Cert, "--key=" + pair.Key, "--endpoint=https://" + muster.list()}
+	run(t, muster.Members[0].Binary(), append([]string{"put", "k", "v"}, flags...)...)
+	back := []string{"migrate", "back", "--to=https://" + etcd.list(), "--stop-writes", "--wait=1m"}
+	if out := run(t, muster.Members[0].Binary(), append(back, flags...)...); !strings.Contains(out, "at revision 2") {
+		t.Error(out)
+	}
 }
 
 func TestLiveMoveBack(t *testing.T) {

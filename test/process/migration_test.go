@@ -1,0 +1,94 @@
+package process
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// migrationSource starts a muster in the role of etcd. test/etcd/migration uses real etcd.
+func migrationSource(t *testing.T) *member {
+	source := newMember(t, "source", "--single")
+	source.start()
+	ready(t, source)
+	return source
+}
+
+// awaitMigrate repeats `muster migrate` until it exits with code and prints want.
+func (m *member) awaitMigrate(code int, want string, args ...string) {
+	m.t.Helper()
+	var last string
+	eventually(m.t, "muster migrate prints "+want, func() bool {
+		out, got := muster(m.t, append(append([]string{"migrate"}, args...), "--endpoint", m.client)...)
+		if out != last {
+			last = out
+			m.t.Log(out)
+		}
+		return got == code && strings.Contains(out, want)
+	})
+}
+
+// expectReleasesRefused checks that no release opens the directory of m, and restarts m.
+func (m *member) expectReleasesRefused() {
+	m.t.Helper()
+	m.Kill()
+	for _, release := range testproc.Releases {
+		m.binary = release.Muster(m.t)
+		m.start()
+		if code := m.exit(); code == 0 || !strings.Contains(m.LastLines(2), "written by a newer muster") {
+			m.t.Errorf("%s exits with %d, want a refusal:\n%s", release, code, m.LastLines(5))
+		}
+	}
+	m.binary = testproc.Muster(m.t)
+	m.start()
+}
+
+// A release that knows no migrations would acknowledge writes that the other members refuse.
+func TestReleasedMemberCannotTakePartInMigration(t *testing.T) {
+	t.Parallel()
+	source, ms := migrationSource(t), founders(t, 3)
+	ms[2].binary = testproc.LastRelease.Muster(t)
+	for _, m := range ms {
+		m.start()
+	}
+	ready(t, ms...)
+	ms[0].awaitMigrate(1, "n3", "--from", source.client)
+	ms[2].term()
+	ms[2].binary = testproc.Muster(t)
+	ms[2].start()
+	ms[0].awaitMigrate(0, "following", "--from", source.client)
+	ms[2].expectReleasesRefused()
+	ms[2].awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
+}
+
+func TestMigrationContinuesThroughRollingUpgrade(t *testing.T) {
+	t.Parallel()
+	source, ms := migrationSource(t), founders(t, 3)
+	for _, m := range ms[1:] { // the first member is upgraded already, and must pass the release's check
+		m.binary = testproc.Release("1e92715").Muster(t)
+	}
+	for _, m := range ms {
+		m.start()
+	}
+	ready(t, ms...)
+	ms[1].awaitMigrate(0, "following", "--from", source.client)
+	for _, m := range ms[1:] {
+		put(t, dial(t, source), m.name, "copied")
+		client := dial(t, ms[0])
+		eventually(t, "the write is copied", func() bool { return get(t, client, m.name) == "copied" })
+		ms[0].awaitMigrate(0, "yes, compared", "status")
+		ms[0].awaitMigrate(1, m.name, "finish")
+		m.term()
+		m.binary = testproc.Muster(t)
+		m.start()
+		ready(t, ms...)
+	}
+	eventually(t, "the feature is required", func() bool {
+		st, err := ms[0].status()
+		return err == nil && st.Features.Has("migration")
+	})
+	ms[1].expectReleasesRefused()
+	ms[0].awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
+	put(t, dial(t, ms...), "k", "v")
+}
