@@ -36,7 +36,8 @@ func (r *release) apply(values string) {
 
 func unsafeUpgrades(t *testing.T, r *release) {
 	dir := t.TempDir()
-	if _, err := try("", "git", "-c", "safe.directory=*", "-C", root, "archive", "-o", dir+"/chart.tgz", "--prefix=muster/", "1e92715:contrib/helm/muster"); err != nil {
+	const released = "1e92715:contrib/helm/muster"
+	if _, err := try("", "git", "-C", root, "archive", "-o", dir+"/chart.tgz", "--prefix=muster/", released); err != nil {
 		t.Skipf("the released chart is not in this checkout: %v", err)
 	}
 	run(t, "", "helm", "install", "muster", dir+"/chart.tgz", "-n", r.namespace)
