@@ -97,6 +97,9 @@ type Config struct {
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent. Default: no limit.
 	SnapshotSendBytesPerSecond int64
+	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
+	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
+	ScrubInterval time.Duration
 	// MaxCommandBytes is the maximum size of a command. Default 4 MiB; at most 32 MiB.
 	MaxCommandBytes int
 	// MaxPendingBytes limits the total size of this member's pending proposals. Above the
@@ -179,6 +182,7 @@ func (c Config) withDefaults() Config {
 	c.HeartbeatInterval = cmp.Or(c.HeartbeatInterval, 100*time.Millisecond)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 10*c.HeartbeatInterval)
 	c.SnapshotLogBytes = cmp.Or(c.SnapshotLogBytes, 64<<20)
+	c.ScrubInterval = cmp.Or(c.ScrubInterval, time.Minute)
 	c.MaxCommandBytes = cmp.Or(c.MaxCommandBytes, 4<<20)
 	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, 256<<20)
 	if c.Network == nil {

@@ -6,11 +6,13 @@ import (
 
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // Errors of this package. Compare them with errors.Is. Their texts contain details and may
@@ -53,6 +55,11 @@ var (
 	// or program, is damaged or incomplete, or requires a feature that this program lacks; or the
 	// error is also an ErrRolledBack or an ErrOldGeneration. The directory was not changed.
 	ErrData = errors.New("data directory refused")
+
+	// ErrNeedsRepair means that the node has found damage that it can't repair while it runs, and
+	// has stopped. Call Start again, with a new state machine: Start repairs the damage, or returns
+	// another error. Such an error is also an ErrData.
+	ErrNeedsRepair = damage.ErrNeedsRepair
 
 	// ErrRolledBack means that other members know a later run of this node. So its disk was put
 	// back to an older state, or copied, and may have forgotten what the member acknowledged.
@@ -104,6 +111,7 @@ func classify(err error) error {
 	case err == nil, is(ErrRemoved, ErrData, ErrDisk):
 		return err
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
+		statemachine.ErrDamaged, damage.ErrRecurring,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
 		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported):
 		return fmt.Errorf("%w: %w", ErrData, err)

@@ -20,7 +20,7 @@ import (
 // After an error the feature must not be used, and Require may be called again. ErrRefused
 // names the members that are down or lack the feature. After other errors, some members may
 // have recorded the feature already.
-func (n *Node) Require(ctx context.Context, f cluster.Feature) error { return n.node.Require(ctx, f) }
+func (n *Node) Require(ctx context.Context, f cluster.Feature) error { return n.node().Require(ctx, f) }
 
 // features returns the features of the library and of the program.
 func (c Config) features() cluster.Features { return slices.Concat(wire.LibraryFeatures, c.Features) }

@@ -7,21 +7,27 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/statemachine"
 )
 
 // Node is a running member of a cluster, or a node that is still founding or joining one.
 // [Start] returns it.
 type Node struct {
-	node *node.Node
+	run  *running
 	addr string
 }
 
 // Ready waits until this node is a member of a cluster, knows the leader, and has applied
 // everything that was committed at that time. If ctx ends first, the error says what the
 // node waits for.
-func (n *Node) Ready(ctx context.Context) error { return n.node.Ready(ctx) }
+func (n *Node) Ready(ctx context.Context) error {
+	asked := n.node()
+	err := asked.Ready(ctx)
+	if err != nil && n.node() != asked { // a repair has finished meanwhile
+		return n.node().Ready(ctx)
+	}
+	return err
+}
 
 // Propose replicates a command and returns the result of this member's state machine. It
 // may be called on any member. The caller must not change command afterwards.
@@ -30,14 +36,14 @@ func (n *Node) Ready(ctx context.Context) error { return n.node.Ready(ctx) }
 // ErrStopped the command was not applied and will not be. With ErrUnknownOutcome the outcome
 // is unknown.
 func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
-	return n.node.Propose(ctx, command)
+	return n.node().Propose(ctx, command)
 }
 
 // ReadIndex waits until this member's state machine has applied everything that was committed
 // in the cluster before the call. A read of the state machine after it is linearizable (Raft
 // thesis, section 6.4). It writes nothing to the log. It returns the applied index. Errors:
 // ErrNotMember, ErrNotLeader, ErrStopped, and the error of ctx.
-func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node.ReadIndex(ctx) }
+func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node().ReadIndex(ctx) }
 
 // Ask sends a question to the [Config.Answer] function of a member, which may be this one,
 // and returns the answer. The question and the answer are each limited to 4 MiB. The
@@ -51,38 +57,38 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node.Re
 // that it doesn't answer such questions. An [*AnswerError] is the error that the function
 // returned. With ErrUnknownOutcome it is unknown whether the question was answered.
 func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
-	return n.node.Ask(ctx, to, question)
+	return n.node().Ask(ctx, to, question)
 }
 
 // Status returns what this node knows about itself and the cluster. It never blocks.
-func (n *Node) Status() *cluster.Status { return n.node.Status() }
+func (n *Node) Status() *cluster.Status { return n.node().Status() }
 
 // Traffic returns how much this node has exchanged with each other member, sorted by ID.
 // The counters begin when that member joined or when this node started, whichever is later.
-func (n *Node) Traffic() []cluster.Traffic { return n.node.Traffic() }
+func (n *Node) Traffic() []cluster.Traffic { return n.node().Traffic() }
 
 // Glance returns the part of the Status that is sent with every response to a client. It
 // allocates nothing.
-func (n *Node) Glance() cluster.Glance { return n.node.Glance() }
+func (n *Node) Glance() cluster.Glance { return n.node().Glance() }
 
 // Why returns what this node or its cluster waits for, or nothing if all is well. After the
 // node has stopped because of an error, it returns the reason. It asks no other member.
 func (n *Node) Why() []event.Reason {
 	if err := n.Err(); err != nil {
-		return []event.Reason{whyStopped(err, n.node.Status().Self.Name)}
+		return []event.Reason{whyStopped(err, n.node().Status().Self.Name)}
 	}
-	return n.node.Why()
+	return n.node().Why()
 }
 
 // Alive returns nil as soon as this node's event loop has responded, and an error
 // if ctx ends first or the node has stopped. It is for watchdogs: a node that waits
 // for its disk or for other members is alive, and a restart would not help it.
-func (n *Node) Alive(ctx context.Context) error { return n.node.Alive(ctx) }
+func (n *Node) Alive(ctx context.Context) error { return n.node().Alive(ctx) }
 
 // Survey asks all other members what they wait for and which members they can reach. It takes
 // about a second. The result names connections that work in one direction only, members that
 // nobody reaches, and split votes. Outside a cluster the survey is empty.
-func (n *Node) Survey(ctx context.Context) event.Survey { return n.node.Survey(ctx) }
+func (n *Node) Survey(ctx context.Context) event.Survey { return n.node().Survey(ctx) }
 
 // Leave removes this node from the cluster for good, and returns when that is applied. The
 // node then stops with ErrRemoved. ErrRefused means that the remaining members would have no
@@ -97,12 +103,12 @@ func (n *Node) LeaveBelowFloor(ctx context.Context) error {
 // Remove removes the member with the given ID or alias for good; see [Node.Leave]. If the ID
 // belongs to an announced member, Remove withdraws the announcement.
 func (n *Node) Remove(ctx context.Context, id cluster.NodeID) error {
-	return n.node.Remove(ctx, id, false)
+	return n.node().Remove(ctx, id, false)
 }
 
 // RemoveBelowFloor is like [Node.Remove], but ignores the policy's minimum number of voters.
 func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
-	return n.node.Remove(ctx, id, true)
+	return n.node().Remove(ctx, id, true)
 }
 
 // Announce announces a new member that will be reached at one of the peer URLs, which have
@@ -115,7 +121,7 @@ func (n *Node) RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error {
 // the address or is announced there. An announcement is valid until the member joins, or until
 // [Node.Remove] withdraws it.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
-	return n.node.Announce(ctx, peerURLs, learner)
+	return n.node().Announce(ctx, peerURLs, learner)
 }
 
 // Promote requests the promotion of the learner with the given ID or alias. It returns nil
@@ -124,13 +130,15 @@ func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (c
 // Promote returns ErrRefused, as a *[RefusedError] with a code that docs/why.md explains.
 // Codes such as catching_up, not_active and would_lose_quorum are temporary, not_learner
 // and unknown_member are not.
-func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error { return n.node.Promote(ctx, id) }
+func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
+	return n.node().Promote(ctx, id)
+}
 
 // Readdress sets the peer URLs of a member that was added with [Node.Announce] and has not
 // joined yet. For a member that has joined, the new address is recorded for display only:
 // the member reports its real address when it restarts.
 func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
-	return n.node.Readdress(ctx, id, peerURLs)
+	return n.node().Readdress(ctx, id, peerURLs)
 }
 
 // SetPolicy changes settings of the cluster's policy and returns when that is applied. The
@@ -138,7 +146,7 @@ func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []stri
 // why is a comment that is recorded with the change. SetPolicy may be called on any member.
 // ErrRefused says what is wrong with the settings.
 func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why string) error {
-	return n.node.SetPolicy(ctx, settings, why)
+	return n.node().SetPolicy(ctx, settings, why)
 }
 
 // Plan returns the membership changes that the cluster would make next, with reasons. It
@@ -147,7 +155,7 @@ func (n *Node) SetPolicy(ctx context.Context, settings map[string]string, why st
 // member but the leader, because only the leader knows the state of all members; ErrConfig
 // if suppose is invalid.
 func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
-	f, err := n.node.Forecast(ctx, suppose)
+	f, err := n.node().Forecast(ctx, suppose)
 	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrStopped) && ctx.Err() == nil {
 		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
@@ -157,14 +165,14 @@ func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error)
 // Transfer transfers leadership to the voter with the given ID. If the ID is 0, it chooses
 // the voter with the longest log. Transfer returns when this node sees the new leader.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
-	return n.node.Transfer(ctx, to)
+	return n.node().Transfer(ctx, to)
 }
 
 // HandOver prepares this node to stop. It transfers leadership to another voter, and has an
 // up-to-date learner replace this node as a voter. A step is skipped if there is no
 // suitable member or ctx has ended. [Node.Stop] calls HandOver and then Close; call
 // HandOver directly to do other work before Close.
-func (n *Node) HandOver(ctx context.Context) { n.node.HandOver(ctx) }
+func (n *Node) HandOver(ctx context.Context) { n.node().HandOver(ctx) }
 
 // AbandonGenesis withdraws this node's agreement to found a cluster, because some of the
 // other founding nodes are permanently lost. The argument gone lists the lost nodes by name
@@ -183,7 +191,7 @@ func (n *Node) HandOver(ctx context.Context) { n.node.HandOver(ctx) }
 // attempt is in a cluster, or that there is nothing to give up. With ErrUnknownOutcome it is
 // unknown whether the decision was saved.
 func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
-	return n.node.AbandonGenesis(ctx, gone)
+	return n.node().AbandonGenesis(ctx, gone)
 }
 
 // Stop calls [Node.HandOver] and then [Node.Close]. The node remains a member of its cluster.
@@ -196,7 +204,11 @@ func (n *Node) Stop(ctx context.Context) error {
 // synced and closed. It may be called more than once. If a write to the log hangs for several
 // election timeouts, Close returns ErrStalled instead of waiting for it.
 func (n *Node) Close() error {
-	err := n.node.Close()
+	err := n.run.first.Close()
+	if second := n.run.second.Load(); second != nil {
+		err = second.Close()
+	}
+	<-n.run.done
 	if errors.Is(err, ErrStalled) {
 		return fmt.Errorf("%w: %w", ErrDisk, err)
 	}
@@ -204,12 +216,12 @@ func (n *Node) Close() error {
 }
 
 // Done returns a channel that is closed when the node has stopped.
-func (n *Node) Done() <-chan struct{} { return n.node.Done() }
+func (n *Node) Done() <-chan struct{} { return n.run.done }
 
-// Err returns the error because of which the node has stopped: ErrRemoved, ErrDisk, ErrData or
-// ErrRolledBack, or an error of its state machine. It returns nil while the node runs and after
-// Close.
-func (n *Node) Err() error { return classify(n.node.Err()) }
+// Err returns the error because of which the node has stopped: ErrRemoved, ErrDisk, ErrData,
+// ErrNeedsRepair or ErrRolledBack, or an error of its state machine. It returns nil while the node
+// runs and after Close.
+func (n *Node) Err() error { return classify(n.node().Err()) }
 
 // PeerAddr returns the address at which peers reach this node. If PeerListen had port 0, it
 // contains the port that was chosen.

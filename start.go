@@ -17,11 +17,11 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/repair"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
-	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -33,8 +33,12 @@ const Version = "0.2.0"
 // directory belongs to. Start returns as soon as the node runs; [Node.Ready] waits for the
 // cluster. ctx applies to Start only.
 //
+// Start repairs damaged files. If that needs other members, the repair continues after Start has
+// returned. Meanwhile the node behaves like one that has not joined yet, and [Node.Why] says what it
+// waits for. It may get a new ID. See docs/recovery.md.
+//
 // Start opens the state machine, and Close closes it. After an error, everything is closed again.
-// Errors: ErrConfig, ErrData, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
+// Errors: ErrConfig, ErrData, ErrNeedsRepair, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
 func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node, error) {
 	if err := configError(cfg.faults()); err != nil {
 		return nil, err
@@ -72,6 +76,7 @@ type starting struct {
 	machine statemachine.Machine
 	fs      fsys.FS
 	room    *diskio.Room
+	disk    *repair.Disk
 	closers []io.Closer // in the order in which they were opened
 
 	timeline *timeline.Timeline // nil unless the server traces requests
@@ -86,43 +91,60 @@ func (s *starting) undo() {
 
 func (s *starting) start() (*Node, error) {
 	cfg := s.cfg
-	dir, err := datadir.Open(cfg.DataDir, datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room})
+	var err error
+	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
+		Dir:     datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room},
+		Log:     raftlog.Options{Room: s.room, OnSync: cfg.OnLogSync},
+		Machine: s.machine,
+		Accept:  s.accept,
+	})
 	if err != nil {
 		return nil, err
 	}
-	s.closers = append(s.closers, dir)
-	var state member.State
-	if _, err := dir.LoadState(&state); err != nil {
+	s.closers = append(s.closers, s.disk)
+	if cfg.PinFile != "" {
+		if s.disk.Pin, err = datadir.OpenPin(s.fs, cfg.PinFile); err != nil {
+			return nil, err
+		}
+	}
+	nc := s.nodeConfig()
+	if nc.Listener, nc.More, err = s.listen(addrs(cfg.PeerListen)); err != nil {
 		return nil, err
 	}
-	if err := state.CheckFeatures(cfg.features()); err != nil {
-		return nil, err
-	}
-	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && cfg.noStartMode() {
-		return nil, configError([]error{errNoWay})
-	}
-	nc, err := s.open(dir)
-	if err != nil {
-		return nil, err
-	}
-	if nc.Listener, nc.More, err = s.listen(); err != nil {
-		return nil, err
-	}
-	nc.Self = wire.Identity{
-		Incarnation: dir.Identity().Incarnation, NodeID: dir.Identity().Incarnation.NodeID(),
-		Name: cfg.Name, PeerAddr: advertised(cfg, nc.Listener), Zone: cfg.Zone,
-	}
+	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: advertised(cfg, nc.Listener), Zone: cfg.Zone}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(strings.Join(addrs(cfg.ClientAdvertise), ","), ",")
+	s.setDisk(&nc)
+	if s.disk.NeedsPeers() {
+		return s.startRepair(nc), nil
+	}
 	n, err := node.Start(nc)
 	if err != nil {
 		return nil, err
 	}
-	return &Node{node: n, addr: nc.Self.PeerAddr}, nil
+	return &Node{run: &running{first: n, done: n.Done(), journal: nc.Journal}, addr: nc.Self.PeerAddr}, nil
+}
+
+// accept returns an error if a node with this state must not start with the configuration.
+func (s *starting) accept(state *member.State) error {
+	if err := state.CheckFeatures(s.cfg.features()); err != nil {
+		return err
+	}
+	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && s.cfg.noStartMode() {
+		return configError([]error{errNoWay})
+	}
+	return nil
+}
+
+// setDisk sets the stores and the identity in nc. A repair may replace both.
+func (s *starting) setDisk(nc *node.Config) {
+	id := s.disk.Identity
+	nc.Disk, nc.Epoch, nc.Boots = s.disk.Disk, id.Epoch, id.Boots
+	nc.Self.Incarnation, nc.Self.NodeID = id.Incarnation, id.Incarnation.NodeID()
 }
 
 // listen listens for peers on all addresses.
-func (s *starting) listen() (first net.Listener, more []net.Listener, err error) {
-	for _, a := range addrs(s.cfg.PeerListen) {
+func (s *starting) listen(addresses []string) (first net.Listener, more []net.Listener, err error) {
+	for _, a := range addresses {
 		l, err := s.cfg.Network.Listen(a)
 		if err != nil {
 			return nil, nil, fmt.Errorf("listen for peers at %s: %w", a, err)
@@ -137,46 +159,26 @@ func (s *starting) listen() (first net.Listener, more []net.Listener, err error)
 	return first, more, nil
 }
 
-// open opens all files and the state machine.
-func (s *starting) open(dir *datadir.Dir) (node.Config, error) {
-	cfg := s.cfg
-	log, err := raftlog.Open(dir.LogPath(), raftlog.Options{FS: dir.FS(), Room: s.room, OnSync: cfg.OnLogSync})
-	if err != nil {
-		return node.Config{}, fmt.Errorf("open log: %w", err)
-	}
-	s.closers = append(s.closers, log)
-	snapshots, err := snapshot.Open(dir.SnapshotPath(), dir.FS())
-	if err != nil {
-		return node.Config{}, fmt.Errorf("open snapshots: %w", err)
-	}
-	var pin member.PinStore
-	if cfg.PinFile != "" {
-		if pin, err = datadir.OpenPin(dir.FS(), cfg.PinFile); err != nil {
-			return node.Config{}, err
-		}
-	}
-	opened, err := s.machine.Open(dir.MachinePath())
-	if err != nil {
-		return node.Config{}, fmt.Errorf("open state machine: %w", err)
-	}
-	s.closers = append(s.closers, s.machine)
+// nodeConfig returns the configuration of the runtime, without its addresses and what setDisk sets.
+func (s *starting) nodeConfig() node.Config {
+	cfg, dir := s.cfg, s.disk.Dir
 	nonce := make([]byte, 16)
 	_, _ = rand.Read(nonce) // never fails: crypto/rand ends the program instead
 	return node.Config{Config: member.Config{
-		Epoch: dir.Identity().Epoch, Boots: dir.Identity().Boots, Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
+		Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
 		Features:         cfg.features(),
 		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.CAFile != "",
 		Confidential:     cfg.Confidential,
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
-		Disk: member.Disk{Log: log, Snapshots: snapshots, State: dir, Pin: pin, Machine: s.machine, Opened: opened},
 	},
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes, Owned: []io.Closer{dir},
 		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DataDir: dir.Path(), DiskSpace: diskSpace(cfg, dir), Room: s.room,
 		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
-	}, nil
+		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval,
+	}
 }
 
 // diskSpace returns a function that measures the space for the data directory.
@@ -207,7 +209,12 @@ func advertised(cfg Config, l net.Listener) string {
 	if cfg.PeerAdvertise != "" {
 		return cfg.PeerAdvertise
 	}
-	host, _, err := net.SplitHostPort(addrs(cfg.PeerListen)[0])
+	return withPortOf(addrs(cfg.PeerListen)[0], l)
+}
+
+// withPortOf returns addr, at which l listens, with the port that l really has.
+func withPortOf(addr string, l net.Listener) string {
+	host, _, err := net.SplitHostPort(addr)
 	_, port, err2 := net.SplitHostPort(l.Addr().String())
 	if err != nil || err2 != nil {
 		return l.Addr().String()

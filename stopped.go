@@ -27,6 +27,8 @@ func whyStopped(err error, name string) event.Reason {
 		key = "disk_full:stopped"
 	case errors.Is(err, ErrDisk):
 		key = "disk_failed"
+	case errors.Is(err, ErrNeedsRepair):
+		key = "data_damaged:repairable"
 	case errors.Is(err, ErrData):
 		key = "data_damaged"
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/musterhq/muster/internal/storage/backup"
-	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // Backup is a consistent snapshot of a store that can be read and saved elsewhere.
@@ -39,6 +38,9 @@ func (s *Store) Backup() (*Backup, error) {
 	}
 	b := &Backup{s: s, dir: s.path(fmt.Sprintf("%s%d", backupPrefix, s.backups.Add(1)))}
 	if err := b.create(h.database); err != nil {
+		if IsDamage(err) {
+			s.fail(readError(s.dir, err)) // the backup shares its tables with the store
+		}
 		return nil, errors.Join(fmt.Errorf("kv: take a backup: %w", err), b.Close())
 	}
 	return b, nil
@@ -57,6 +59,13 @@ func (b *Backup) create(d *database) error {
 	if err := d.db.Checkpoint(db); err != nil {
 		return err
 	}
+	files, err := disk.List(db)
+	if err != nil {
+		return err
+	}
+	if err := b.s.verifyTables(db, files, func(int) error { return nil }); err != nil {
+		return err
+	}
 	st, err := snapshotState(b.s, db)
 	if err != nil {
 		return err
@@ -68,16 +77,15 @@ func (b *Backup) create(d *database) error {
 // snapshotState reads the applied index and the revisions from a Pebble checkpoint,
 // without modifying the checkpoint.
 func snapshotState(s *Store, db string) (*state, error) {
-	o := &pebble.Options{FS: s.opt.FS, Comparer: mvcc.NewComparer(), ReadOnly: true, DisableWAL: true, Logger: engineLog{s}}
-	snapshot, err := pebble.Open(db, o)
+	snapshot, err := pebble.Open(db, s.readOnlyOptions())
 	if err != nil {
-		return nil, err
+		return nil, readError(db, err)
 	}
 	st, err := readState(snapshot, nil)
-	if err = errors.Join(err, snapshot.Close()); err != nil {
-		return nil, err
+	if IsDamage(err) {
+		err = damageIn(db, err)
 	}
-	return st, s.opt.FS.RemoveAll(s.opt.FS.PathJoin(db, "LOCK"))
+	return st, errors.Join(err, snapshot.Close())
 }
 
 // Close deletes the snapshot. If that fails, the next Open of the store deletes it.

@@ -33,9 +33,12 @@ type dbHandle struct {
 func (s *Store) openDatabase(name string) (*database, error) {
 	d := &database{name: name}
 	d.epoch = &epoch{of: d}
+	if err := s.verifyBeforeOpen(s.path(name)); err != nil {
+		return nil, err
+	}
 	db, err := pebble.Open(s.path(name), s.pebbleOptions(d))
 	if err != nil {
-		return nil, fmt.Errorf("open database %s: %w", s.path(name), err)
+		return nil, fmt.Errorf("open database %s: %w", name, engineError(s.path(name), err))
 	}
 	d.db = db
 	st, err := readState(db, nil)

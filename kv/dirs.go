@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -39,8 +40,7 @@ func (s *Store) findCurrent() (name string, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		for _, f := range list {
 			if isDBName(f) {
-				return "", fmt.Errorf("the directory is damaged: it has a database %s but no file %s; "+
-					"delete the whole directory to make the member fetch its state again", f, currentFile)
+				return "", damageIn(s.dir, fmt.Errorf("it has a database %s but no file %s", f, currentFile))
 			}
 		}
 		name, err = firstDB, s.writeCurrent(firstDB)
@@ -48,9 +48,8 @@ func (s *Store) findCurrent() (name string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if _, err := disk.Stat(s.path(name)); err != nil && name != firstDB {
-		return "", fmt.Errorf("%s names the database %s, which does not exist: %w; "+
-			"delete the whole directory to make the member fetch its state again", currentFile, name, err)
+	if _, err := disk.Stat(s.path(name)); err != nil && (name != firstDB || slices.ContainsFunc(list, isDBName)) {
+		return "", readError(s.path(currentFile), fmt.Errorf("it names the database %s, which does not exist: %w", name, err))
 	}
 	for _, f := range list {
 		if f == name || !isDBName(f) && !strings.HasPrefix(f, backupPrefix) && f != currentFile+".tmp" {
@@ -71,12 +70,11 @@ func (s *Store) readCurrent() (string, error) {
 	defer closeQuietly(f)
 	b, err := io.ReadAll(io.LimitReader(f, 64))
 	if err != nil {
-		return "", fmt.Errorf("read %s: %w", s.path(currentFile), err)
+		return "", readError(s.path(currentFile), err)
 	}
 	name, whole := strings.CutSuffix(string(b), "\n")
 	if !whole || !isDBName(name) {
-		return "", fmt.Errorf("%s is damaged: it contains %q; delete the whole directory to make the member fetch its state again",
-			s.path(currentFile), b)
+		return "", damageIn(s.dir, fmt.Errorf("%s is damaged: it contains %q", currentFile, b))
 	}
 	return name, nil
 }

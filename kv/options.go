@@ -76,6 +76,7 @@ func (s *Store) pebbleOptions(d *database) *pebble.Options {
 		Logger:                      engineLog{s},
 		EventListener: &pebble.EventListener{
 			BackgroundError: s.backgroundError,
+			DataCorruption:  s.dataCorruption,
 			FlushEnd: func(i pebble.FlushInfo) {
 				d.flushed.Store(true)
 				d.subtractFlushed(i)
@@ -113,6 +114,8 @@ const engineFormat = pebble.FormatValueSeparation
 func (s *Store) backgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
+	case IsDamage(err):
+		s.fail(readError(s.dir, err))
 	case diskio.IsFull(err) && s.room.Active(), diskio.IsTemporary(err):
 		s.retryAt.Store(time.Now().Add(s.retryDelay).UnixNano())
 		s.opt.Logger.Warn("kv: background work failed; trying again", "err", err)

@@ -36,7 +36,7 @@ func (s *Store) Checkpoint(dir string) error {
 		return err
 	}
 	if err := h.db.Checkpoint(s.opt.FS.PathJoin(dir, snapshotDBDir)); err != nil {
-		return fmt.Errorf("kv: write snapshot %s: %w", dir, err)
+		return fmt.Errorf("kv: write snapshot %s: %w", dir, engineError(s.path(h.name), err))
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ var (
 	_ statemachine.Machine  = (*Store)(nil)
 	_ statemachine.Preparer = (*Store)(nil)
 	_ statemachine.Sized    = (*Store)(nil)
+	_ statemachine.Verifier = (*Store)(nil)
 	_ statemachine.Waiter   = (*Store)(nil)
 )
 
@@ -53,6 +54,7 @@ type Store struct {
 	failOnce sync.Once
 	failed   chan struct{} // closed once failErr is set
 	failErr  error
+	damaged  chan error // receives failErr if it is caused by damage
 }
 
 // New returns a store that is not open yet.
@@ -61,6 +63,7 @@ func New(opt Options) *Store {
 		opt: opt.withDefaults(), purge: defaultPurgeLimits(),
 		failed: make(chan struct{}), hashing: make(chan struct{}, 1), exporting: make(chan struct{}, 1),
 		room: diskio.NewRoom(), retryDelay: defaultRetryDelay, closing: make(chan struct{}),
+		damaged: make(chan error, 1),
 	}
 	s.hub = watch.NewHub(s.acquireForWatch)
 	s.applier.cached, s.applier.hub, s.applier.counters = &s.cached, s.hub, &s.counters
@@ -74,6 +77,9 @@ func (s *Store) fail(err error) {
 	s.failOnce.Do(func() {
 		s.failErr = err
 		close(s.failed)
+		if errors.Is(err, statemachine.ErrDamaged) {
+			s.damaged <- err
+		}
 	})
 }
 
@@ -99,12 +105,18 @@ func (s *Store) WaitsForRoom() error {
 func (s *Store) Interrupt() { s.room.Close() }
 
 // Open implements [statemachine.Machine]. The directory may be empty. Open does not
-// load any keys, so the time that it takes hardly depends on their number.
+// load any keys, so the time that it takes hardly depends on their number. After a
+// [statemachine.ErrDamaged], Open may be called again.
 func (s *Store) Open(dir string) (applied uint64, err error) {
 	if s.dir != "" {
 		return 0, errors.New("kv: a store can be opened only once: create another with kv.New")
 	}
 	s.dir = dir
+	defer func() {
+		if IsDamage(err) {
+			err = s.resetAfterDamage(err)
+		}
+	}()
 	name, err := s.findCurrent()
 	if err != nil {
 		return 0, fmt.Errorf("kv: open store %s: %w", dir, err)
@@ -128,6 +140,18 @@ func (s *Store) Open(dir string) (applied uint64, err error) {
 	s.hub.Reset(d.state.Load().current)
 	s.room.Begin()
 	return d.state.Load().applied, nil
+}
+
+// resetAfterDamage makes a store whose Open has failed usable for another Open, and returns the
+// error for the caller.
+func (s *Store) resetAfterDamage(err error) error {
+	if IsDamage(s.failErr) {
+		err = s.failErr // it names the file
+	}
+	err = readError(s.dir, err)
+	s.dir, s.failOnce, s.failErr = "", sync.Once{}, nil
+	s.failed, s.damaged = make(chan struct{}), make(chan error, 1)
+	return err
 }
 
 // Apply implements [statemachine.Machine]. The result is a [Reply] for each entry that a

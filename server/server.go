@@ -52,6 +52,7 @@ type member interface {
 	Err() error
 	PeerAddr() string
 	Traffic() []cluster.Traffic
+	Repairs() (found, repaired uint64)
 }
 
 var _ member = (*muster.Node)(nil)

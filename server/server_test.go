@@ -51,6 +51,8 @@ type fakeNode struct {
 	err    error
 }
 
+func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
+
 func (n *fakeNode) Traffic() []cluster.Traffic {
 	return []cluster.Traffic{{ID: 2, Connected: true, Sent: 20, Received: 30, Dropped: 4}, {ID: 0x3c}}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime/debug"
 	"sync/atomic"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/logging"
 	"github.com/musterhq/muster/cmd/muster/internal/memory"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
+	"github.com/musterhq/muster/cmd/muster/internal/systemd"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server"
 )
@@ -95,35 +97,60 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	signals, ignoreSignals := a.stopSignals(func() { a.exitLate(running.Load()) })
 	defer ignoreSignals()
 	manager := newNotifier(log)
-	srv, err := server.Start(ctx, cfg)
-	if err != nil {
-		_ = manager.Stopping(err.Error())
-		switch {
-		case errors.Is(err, muster.ErrNoWay):
-			return exit.WithHint(err, "To try muster on this machine, run `muster demo`.")
-		case errors.Is(err, address.ErrInUse):
-			return exit.WithHint(err, "Another program uses this port; perhaps this node is running already. --listen sets the address\nfor clients, --peer-listen the address for other members.")
+	responds := func(ctx context.Context) error {
+		if srv := running.Load(); srv != nil {
+			return srv.Alive(ctx)
 		}
-		return err
+		return nil // the node is opening or repairing its files, which a restart would not speed up
 	}
-	running.Store(srv)
+	go manager.KeepAlive(ctx, aliveness(responds, func() { tryWrite(cfg.Node.DataDir) }))
+	for {
+		running.Store(nil)
+		srv, err := startServer(ctx, cfg, log)
+		if err == nil {
+			running.Store(srv)
+			err = supervise(ctx, srv, manager, signals, log)
+		}
+		switch {
+		case err == nil:
+			log.Info("stopping; send the signal again to stop at once")
+			_ = manager.Stopping("stopping: transferring leadership and finishing requests")
+			return stop(ctx, srv, signals)
+		case !errors.Is(err, muster.ErrNeedsRepair):
+			_ = manager.Stopping(err.Error())
+			return err
+		}
+		log.Warn("restarting the node to repair its data")
+	}
+}
+
+// startServer starts a server, and adds hints to common errors.
+func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*server.Server, error) {
+	srv, err := server.Start(ctx, cfg)
+	switch {
+	case errors.Is(err, muster.ErrNoWay):
+		return nil, exit.WithHint(err, "To try muster on this machine, run `muster demo`.")
+	case errors.Is(err, address.ErrInUse):
+		return nil, exit.WithHint(err, "Another program uses this port; perhaps this node is running already. --listen sets the address\nfor clients, --peer-listen the address for other members.")
+	case err != nil:
+		return nil, err
+	}
 	log.Info("node started", "addr", srv.PeerAddr(), "client_addr", srv.ClientAddr(), "data_dir", cfg.Node.DataDir)
-	go manager.KeepAlive(ctx, aliveness(srv.Alive, func() { tryWrite(cfg.Node.DataDir) }))
+	return srv, nil
+}
+
+// supervise keeps systemd informed about a running server. It returns nil when a signal arrives, or
+// the reason for which the server has ended.
+func supervise(ctx context.Context, srv *server.Server, manager *systemd.Notifier, signals <-chan struct{}, log *slog.Logger) error {
 	reporting, endReports := context.WithCancel(ctx)
 	defer endReports()
 	go report(reporting, manager, srv, log)
 	select {
 	case <-srv.Done():
-		err := endError(srv)
-		endReports()
-		_ = manager.Stopping(err.Error())
-		return err
+		return endError(srv)
 	case <-signals:
+		return nil
 	}
-	log.Info("stopping; send the signal again to stop at once")
-	endReports()
-	_ = manager.Stopping("stopping: transferring leadership and finishing requests")
-	return stop(ctx, srv, signals)
 }
 
 // stop stops a server. If another signal arrives, it doesn't wait for the end.

@@ -47,7 +47,8 @@ func (a *app) serveStatefulSet(ctx context.Context, cfg server.Config, zoneLabel
 			log.Info("node started", "addr", srv.PeerAddr(), "client_addr", srv.ClientAddr(), "data_dir", cfg.Node.DataDir)
 			err = a.runPod(ctx, pod, srv, settings)
 		}
-		if removed = errors.Is(err, muster.ErrRemoved); !removed && !errors.Is(err, statefulset.ErrRestart) {
+		removed = errors.Is(err, muster.ErrRemoved)
+		if !removed && !errors.Is(err, statefulset.ErrRestart) && !errors.Is(err, muster.ErrNeedsRepair) {
 			return err
 		}
 		log.Info("node stopped", "reason", err)

@@ -50,6 +50,7 @@ var table = []struct {
 	{"Migration", migrationRows},
 	{"Refused connections", connectionRows},
 	{"Snapshots and the disk", diskRows},
+	{"Damaged files", damageRows},
 	{"The node has stopped", stoppedRows},
 }
 

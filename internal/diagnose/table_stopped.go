@@ -9,7 +9,8 @@ var stoppedRows = []row{
 			"its data directory to another disk. If the directory can't be read and the other members have a leader, " +
 			"start the node with " + emptyAndJoin},
 	{"data_damaged", stopped,
-		"put the file back from a copy of this very directory, or remove the member and start it with an empty directory"},
+		"follow the advice in the error, and keep the data directory until another member or a backup has all data"},
+	{"data_damaged:repairable", stopped, "start the node again with its data directory; `muster serve` does that by itself"},
 	{"rolled_back:stopped", stopped, "{fix the cause}"},
 	{"old_generation", stopped, "{fix the cause}"},
 	{"removed", stopped,

@@ -32,13 +32,19 @@ func (n *Node) end() {
 	if !errors.Is(cause, errClosed) {
 		err = cause // errors of closing may be consequences of cause
 	}
+	if recorded := n.damage.stopErr.Load(); recorded != nil {
+		err = *recorded
+	}
 	n.err = err
+	defer close(n.done)
+	if errors.Is(cause, errReplaced) {
+		return
+	}
 	e := event.Stopped{Err: errorText(err)}
 	n.log.Info(e.Text(), "event", e.Kind())
 	if n.cfg.OnEvent != nil {
 		n.cfg.OnEvent(e)
 	}
-	close(n.done)
 }
 
 // awaitClosed returns the result of closeAll, or ErrStalled if the disk has stalled.
@@ -81,6 +87,12 @@ func (n *Node) closeAll(cause error) error {
 		p.Finish(nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, stopped(cause)))
 	}
 	n.m.Close()
+	if n.idle {
+		return nil
+	}
+	if !errors.Is(cause, errClosed) {
+		n.damage.stopErr.Store(new(n.recordStop(cause)))
+	}
 	disk := n.cfg.Disk
 	errs := []error{disk.Machine.Close()}
 	n.writing.start()

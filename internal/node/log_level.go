@@ -11,7 +11,7 @@ import (
 // logLevel returns the level at which an event is logged.
 func logLevel(e event.Event) slog.Level {
 	switch e := e.(type) {
-	case event.TwoClusters, event.ReformedTwice:
+	case event.TwoClusters, event.ReformedTwice, event.DamageFound:
 		return slog.LevelError
 	case event.Forming:
 		if slices.ContainsFunc(e.Reasons, diagnose.IsConflict) {

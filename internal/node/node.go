@@ -19,6 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/timeline"
 )
@@ -34,6 +36,10 @@ type Config struct {
 	Room            *diskio.Room                          // lets the log and the data directory wait while the disk is full; nil: they don't wait
 	MaxCommandBytes int
 	Owned           []io.Closer // closed last, in order
+
+	Dir           *datadir.Dir    // required if Journal is set
+	Journal       *damage.Journal // nil: damage is neither looked for nor recorded
+	ScrubInterval time.Duration   // between two passes of the scrub; 0 or less: no scrub
 
 	Network   transport.Network
 	Listener  net.Listener         // owned
@@ -75,6 +81,8 @@ type Node struct {
 	ticked  stopwatch                       // restarted at each tick of the event loop
 	events  *queue[event.Event]
 	clocks  clocks
+	damage  damageState
+	idle    bool // see StartIdle
 
 	ctx    context.Context // ends when the node has to stop; its cause says why
 	cancel context.CancelCauseFunc
@@ -83,9 +91,8 @@ type Node struct {
 	err    error          // valid when done is closed; see Close
 }
 
-// Start starts a node. If it returns an error, nothing is running, and the caller still has to
-// close everything in cfg.
-func Start(cfg Config) (*Node, error) {
+// newNode returns a node that has no member yet, and no goroutines.
+func newNode(cfg Config) *Node {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.With("node", cfg.Self.Name),
 		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
@@ -99,10 +106,19 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.tr = transport.New(transport.Config{Network: cfg.Network, Listener: cfg.Listener, More: cfg.More, Handler: (*handler)(n), OnTLSFailure: n.tlsFailed, RoundTrip: cfg.OnRoundTrip, Logger: n.log})
+	n.damage.suspect = make(chan struct{}, 1)
+	n.damage.inherited.Store(cfg.Journal != nil && cfg.Journal.Record().Pending())
+	return n
+}
+
+// Start starts a node. If it returns an error, nothing is running, and the caller still has to
+// close everything in cfg.
+func Start(cfg Config) (*Node, error) {
+	n := newNode(cfg)
 	m, err := member.New(n.cfg.Config, (*runtime)(n))
 	if err != nil {
 		n.cancel(err)
-		return nil, err
+		return nil, n.recordStop(err)
 	}
 	n.m = m
 	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
@@ -116,6 +132,7 @@ func Start(cfg Config) (*Node, error) {
 	n.wg.Go(n.compareClocks)
 	n.wg.Go(n.watchDisk)
 	n.waitWhenFull()
+	n.watchDamage()
 	go n.end()
 	return n, nil
 }

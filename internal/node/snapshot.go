@@ -51,6 +51,10 @@ func (n *Node) stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message)
 	if err != nil {
 		return fmt.Errorf("encode snapshot message: %w", err)
 	}
+	if err := n.cfg.Disk.Snapshots.CheckOnce(img, snapshot.Until(n.ctx)); err != nil {
+		n.suspectSnapshot(err)
+		return err
+	}
 	n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Total: img.Size()})
 	throttle := eventThrottle{at: time.Now()}
 	opt := snapshot.SendOptions{Limit: n.streams.limit, Message: message, Progress: func(sent, total int64) {
@@ -67,7 +71,7 @@ func (n *Node) stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message)
 				return n.ctx.Err()
 			}
 		}
-		if err = n.streamOnce(to, img, opt); err == nil || n.ctx.Err() != nil {
+		if err = n.streamOnce(to, img, opt); err == nil || n.ctx.Err() != nil || n.suspectSnapshot(err) {
 			return err
 		}
 	}
@@ -89,9 +93,14 @@ func (n *Node) streamOnce(to cluster.NodeID, img *snapshot.Image, opt snapshot.S
 	return snapshot.Send(n.ctx, conn, img, opt)
 }
 
-// Snapshot implements transport.Handler. It receives a snapshot and passes it to the member.
+// Snapshot implements transport.Handler. It receives a snapshot and passes it to the member,
+// or sends one that the peer asks for.
 func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) {
 	n := (*Node)(x)
+	if peer.Purpose == wire.ForFetch {
+		n.serveFetch(ctx, peer, conn)
+		return
+	}
 	from := peer.Self.NodeID
 	throttle, index := eventThrottle{last: -1}, uint64(0)
 	received := func(meta snapshot.Meta, have, total int64) {
@@ -110,6 +119,8 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 			n.fail(err)
 		case errors.Is(err, snapshot.ErrStale):
 			n.call(func() { n.m.SnapshotRefused(peer, message) })
+		case peer.Agreed() < wire.RepairProtocol && (errors.Is(err, snapshot.ErrDamaged) || errors.Is(err, snapshot.ErrSender)):
+			n.call(func() { n.m.SenderDamaged(from) })
 		}
 		return
 	}

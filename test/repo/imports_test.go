@@ -69,13 +69,15 @@ var allowed = []struct {
 
 	{5, "internal/node/member", "cluster event statemachine internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/diagnose"},
 
-	{6, "internal/node", "cluster discovery event statemachine internal/timeline internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/replica internal/node/member internal/diagnose"},
+	{3, "internal/storage/damage", "event internal/diagnose internal/storage/datadir"},
+	{6, "internal/repair", "cluster discovery event statemachine internal/diagnose internal/network/transport internal/network/wire internal/node/member internal/storage/damage internal/storage/datadir internal/storage/fsys internal/storage/raftlog internal/storage/snapshot"},
+	{6, "internal/node", "internal/storage/damage internal/storage/datadir internal/storage/fsys cluster discovery event statemachine internal/timeline internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/replica internal/node/member internal/diagnose"},
 
 	{6, "internal/storage/recovery", "cluster internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/replica internal/node/member internal/storage/fsys"},
 
 	{7, "internal/testkit/sim", "cluster event statemachine kv internal/lessor internal/testkit/crashfs internal/testkit/history internal/network/wire internal/storage/fsys internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/node/member internal/storage/recovery"},
 
-	{7, ".", "cluster discovery internal/address internal/timeline event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
+	{7, ".", "internal/repair internal/storage/damage cluster discovery internal/address internal/timeline event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
 
 	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs internal/storage/diskio internal/storage/etcdsnap internal/migration/record kv"},
 	{8, "internal/migration", ". cluster statemachine internal/migration/record internal/storage/etcdsnap kv"},

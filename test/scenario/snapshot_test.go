@@ -2,11 +2,9 @@ package scenario_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -183,7 +181,7 @@ func TestCommitBehindSnapshotAtRestart(t *testing.T) {
 
 // TestDamagedSnapshotIsNotRestored flips a bit of a snapshot on disk in a place
 // that the state machine doesn't check. A member that needs the snapshot must
-// refuse to start and name the file.
+// name the file, and get an intact snapshot from another member.
 func TestDamagedSnapshotIsNotRestored(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -206,9 +204,9 @@ func TestDamagedSnapshotIsNotRestored(t *testing.T) {
 		if err := os.WriteFile(files[0], b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.TryStart(m.Name); !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), files[0]) {
-			t.Errorf("start over a damaged image: %v, want %v and %s", err, muster.ErrData, files[0])
-		}
+		c.Start()
+		c.Until(ctx, "the damage is repaired", func() bool { return why(c.Member(m.Name), "damage_repaired", files[0]) })
+		c.Agree(ctx)
 	})
 }
 

@@ -55,7 +55,7 @@ func (t *Transport) serve(c *conn) {
 				signal(p.connectNow)
 			}
 			err = t.serveMessages(c, peer)
-		case wire.ForSnapshot:
+		case wire.ForSnapshot, wire.ForFetch:
 			t.cfg.Handler.Snapshot(t.ctx, peer, c)
 		case wire.ForQuestions:
 			err = t.serveQuestions(c, peer)
@@ -103,7 +103,7 @@ func (t *Transport) check(c *conn, peer wire.Hello) *wire.Refusal {
 		return &wire.Refusal{Code: wire.RefusedBusy, Reason: fmt.Sprintf("more than %d connections are open already", t.cfg.MaxConns)}
 	}
 	switch peer.Purpose {
-	case wire.ForControl, wire.ForSnapshot:
+	case wire.ForControl, wire.ForSnapshot, wire.ForFetch:
 	case wire.ForMessages, wire.ForQuestions:
 		// SetPeers closes the connections of peers that are not in the set any more.
 		// It must find this one even if the set changes after Handler.Check.

@@ -188,3 +188,18 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to cluster.NodeID) (net.Co
 	}
 	return c, nil
 }
+
+// OpenFetch opens a connection on which this node asks the member at addr for its snapshot. The
+// caller must close it.
+func (t *Transport) OpenFetch(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, end, err := t.begin(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	c, _, err := t.connect(ctx, addr, wire.ForFetch, 0)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}

@@ -17,7 +17,14 @@ const (
 
 	// ForQuestions is for Questions and Answers. Older releases refuse it as malformed.
 	ForQuestions Purpose = "questions"
+
+	// ForFetch is like ForSnapshot, but the dialler receives the snapshot. Older releases refuse
+	// it as malformed.
+	ForFetch Purpose = "fetch"
 )
+
+// RepairProtocol is the first protocol version whose members repair their own damage.
+const RepairProtocol = 3
 
 // Stage is how far a node has got in founding or joining a cluster. A node stores a new
 // stage on disk before it reports it to others.

@@ -10,12 +10,15 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// AppendJob is one job of the [Writer]: an Append, or a compaction.
+// AppendJob is one job of the [Writer]: an Append, a compaction or a rotation.
 type AppendJob struct {
 	Append  replica.Append
 	Image   *snapshot.Image // the snapshot to restore, if the Append contains one
 	Compact uint64          // if not 0, remove the entries up to this index
+	Rotate  bool            // start a new segment
 }
+
+func (j *AppendJob) appends() bool { return j.Compact == 0 && !j.Rotate }
 
 // startAppend queues an Append for the log writer. If the Append has nothing to write
 // and no earlier write is pending, startAppend completes it immediately and returns
@@ -59,7 +62,11 @@ func (m *Member) startAppend(a replica.Append) (done bool) {
 
 // Appended must be called for each finished AppendJob, in order.
 func (m *Member) Appended(j AppendJob) {
-	if m.failed || j.Compact > 0 {
+	if m.failed {
+		return
+	}
+	if !j.appends() {
+		m.logMaintained(j)
 		return
 	}
 	m.writing--
@@ -86,6 +93,9 @@ type Writer struct {
 // the number of finished jobs. The caller passes each finished job to
 // [Member.Appended]. After an error the member must stop.
 func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
+	if jobs[0].Rotate {
+		return 1, w.Log.Rotate()
+	}
 	if through := jobs[0].Compact; through > 0 {
 		if err := w.Log.Compact(through); err != nil {
 			return 0, fmt.Errorf("compact the log: %w", err)
@@ -94,7 +104,7 @@ func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 	}
 	n := 0
 	var batches []raftlog.Batch
-	for n < len(jobs) && jobs[n].Compact == 0 {
+	for n < len(jobs) && jobs[n].appends() {
 		if b := logBatch(jobs[n].Append); b.Reset != nil || b.HardState != nil || len(b.Entries) > 0 || b.Sync {
 			batches = append(batches, b)
 		}

@@ -26,6 +26,9 @@ type snapshots struct {
 	retryAt     uint64 // no attempt before this tick
 	loggedBytes int64  // size of the entries logged since the last snapshot
 
+	rewrite      rewrite
+	nextTransfer uint64 // SenderDamaged does nothing before this tick
+
 	checkingSize bool
 	nextCheck    uint64 // tick of the next check of the state machine's size
 	machineBytes int64  // size at the last check
@@ -61,6 +64,8 @@ func (m *Member) maintainSnapshots() {
 	case s.current.img == nil:
 	case s.loggedBytes >= m.cfg.SnapshotLogBytes:
 		m.takeSnapshot()
+	case s.rewrite.after > 0:
+		m.continueRewrite()
 	default:
 		m.checkSize()
 	}
@@ -131,11 +136,14 @@ func (m *Member) Completed(c Completion) {
 	})
 }
 
-// snapshotDone ends an attempt to take a snapshot. After a failure of the disk it ends the
-// member. If the disk is only full, the snapshot is tried again.
+// snapshotDone ends an attempt to take a snapshot. After damage or a failure of the disk it ends
+// the member. If the disk is only full, the snapshot is tried again.
 func (m *Member) snapshotDone(err error) {
 	m.snapshots.taking, m.snapshots.err = false, err
-	if errors.Is(err, snapshot.ErrStorage) {
+	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
+		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
+	}
+	if errors.Is(err, snapshot.ErrStorage) || errors.Is(err, statemachine.ErrDamaged) {
 		m.fail(err)
 		return
 	}
@@ -162,6 +170,11 @@ func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot) {
 	m.rep.SnapshotTaken(meta)
 	s.current.set(taken.img, taken.release)
 	m.prune()
+	if r := &s.rewrite; r.covers(taken.img.Index) && r.log {
+		previous = taken.img.Index // the damaged entries can't be kept for followers
+	} else if r.covers(taken.img.Index) {
+		r.finish()
+	}
 	if previous >= m.disk.Log.FirstIndex() {
 		m.runtime.Append(AppendJob{Compact: previous})
 		m.runtime.Emit(event.Compacted{Index: previous})

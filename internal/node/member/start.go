@@ -55,25 +55,18 @@ func (m *Member) checkDisk() error {
 }
 
 // finishInstall finishes the installation of a received snapshot that a crash has
-// interrupted.
+// interrupted, or rebuilds an empty state machine. Package repair has verified the snapshot.
 func (m *Member) finishInstall(img *snapshot.Image) error {
-	behind := m.disk.Opened < img.Index && img.Index > GenesisIndex
-	if behind {
-		// The checksums were verified when the snapshot arrived, which may be long ago.
-		if err := img.Verify(); err != nil {
-			return err
-		}
-	}
 	if err := fitLog(m.disk.Log, img); err != nil {
 		return err
 	}
-	if behind {
+	if m.disk.Opened < img.Index && img.Index > GenesisIndex {
 		if err := m.disk.Machine.Restore(img.Dir(), img.Index); err != nil {
 			return fmt.Errorf("state machine: restore the snapshot at index %d: %w", img.Index, err)
 		}
 		m.disk.Opened = img.Index
 	}
-	return nil
+	return m.saveBegun()
 }
 
 // fitLog resets the log to begin after the snapshot, if the log ends before the snapshot's
@@ -114,20 +107,8 @@ const (
 // writeGenesis writes the first snapshot of a new cluster and begins the log. After a crash
 // it can be repeated, because nothing is sent before State.Begun is saved.
 func (m *Member) writeGenesis() error {
-	g, err := wire.DecodeGenesis(m.state.Genesis)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrCorrupt, err)
-	}
-	conf := &raftpb.ConfState{}
-	for _, f := range g.Founders {
-		conf.Voters = append(conf.Voters, uint64(f.NodeID))
-	}
 	if m.disk.Snapshots.Newest() == nil {
-		draft, err := m.disk.Snapshots.Draft()
-		if err != nil {
-			return err
-		}
-		if _, err := draft.Commit(snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: g.Membership(m.state.ClusterID)}); err != nil {
+		if err := WriteGenesisSnapshot(m.disk.Snapshots, &m.state); err != nil {
 			return err
 		}
 	}
@@ -137,6 +118,25 @@ func (m *Member) writeGenesis() error {
 		}
 	}
 	return m.saveBegun()
+}
+
+// WriteGenesisSnapshot writes the first snapshot of the cluster that a node has founded.
+func WriteGenesisSnapshot(store *snapshot.Store, state *State) error {
+	g, err := wire.DecodeGenesis(state.Genesis)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	conf := &raftpb.ConfState{}
+	for _, f := range g.Founders {
+		conf.Voters = append(conf.Voters, uint64(f.NodeID))
+	}
+	draft, err := store.Draft()
+	if err != nil {
+		return err
+	}
+	meta := snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: g.Membership(state.ClusterID)}
+	_, err = draft.Commit(meta)
+	return err
 }
 
 // bootBits is the number of low bits of a request number that hold a counter, which is

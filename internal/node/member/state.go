@@ -23,6 +23,7 @@ type Disk struct {
 	Pin       PinStore // nil if no pin file is configured
 	Machine   statemachine.Machine
 	Opened    uint64 // result of Machine.Open
+	TornLog   bool   // see [raftlog.Log.Torn]; missing entries then mean damage, not an old copy of the disk
 }
 
 // StateStore stores two documents: the State of the node, and the last known process

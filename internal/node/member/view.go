@@ -62,6 +62,11 @@ func (v *View) Name(id cluster.NodeID) string {
 
 // publish builds a new View and passes it to the runtime.
 func (m *Member) publish() {
+	m.view = m.newView()
+	m.runtime.Changed(m.view)
+}
+
+func (m *Member) newView() *View {
 	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}
 	v.Membership = m.membership()
@@ -88,12 +93,13 @@ func (m *Member) publish() {
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
 	v.approvalByDefault = m.state.ApprovalByDefault
 	v.backup = m.state.Backup
-	v.Status.LogBytes = m.disk.Log.Size()
+	if m.disk.Log != nil {
+		v.Status.LogBytes = m.disk.Log.Size()
+	}
 	if m.snapshots.taking {
 		v.SnapshotTime = time.Duration(m.ticks-m.snapshots.began) * m.cfg.Heartbeat
 	}
-	m.view = v
-	m.runtime.Changed(v)
+	return v
 }
 
 // membership returns the membership at the applied index. Before the first snapshot has

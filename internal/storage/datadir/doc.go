@@ -8,10 +8,13 @@
 //	log/        package raftlog
 //	snapshot/   package snapshot
 //	machine/    the state machine
+//	repairs     damage and its repair, see [Dir.SaveRepairs]
+//	damaged/    the parts that the last repair has replaced
+//	fetched/    a snapshot that is about to replace snapshot/
 //
 // # Invariants
 //
-//   - A new identity is created only in an empty directory. If the identity is missing
+//   - A new identity is created by Open only in an empty directory. If the identity is missing
 //     beside other files, or damaged, then Open returns an error.
 //   - The identity is written first. So after a crash during the first Open, the directory
 //     still counts as empty.

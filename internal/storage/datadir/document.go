@@ -110,7 +110,7 @@ func write(fs fsys.FS, room *diskio.Room, path string, b []byte) error {
 	return err
 }
 
-// readAll reads a file. It returns [ErrDamaged] if the file exceeds maxDocument.
+// readAll reads a file. It returns [ErrDamaged] if the file is unreadable or exceeds maxDocument.
 func readAll(fs fsys.FS, path string) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {
@@ -118,6 +118,9 @@ func readAll(fs fsys.FS, path string) ([]byte, error) {
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, maxDocument+1))
+	if diskio.IsLost(err) {
+		err = damaged(path, err.Error())
+	}
 	if err == nil && len(b) > maxDocument {
 		err = damaged(path, fmt.Sprintf("more than %d bytes", maxDocument))
 	}

@@ -46,6 +46,5 @@ func (e *OtherNodeError) Error() string {
 func (e *OtherNodeError) Is(target error) bool { return target == ErrOtherNode }
 
 func damaged(path, reason string) error {
-	return fmt.Errorf("%w %s: %s; move the data directory away and let this member join again with an empty directory, or restore a snapshot if it was the only member",
-		ErrDamaged, path, reason)
+	return fmt.Errorf("%w %s: %s", ErrDamaged, path, reason)
 }

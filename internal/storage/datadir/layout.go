@@ -20,6 +20,9 @@ const (
 	snapshotDir  = "snapshot"
 	machineDir   = "machine"
 	assemblyDir  = "assembling" // see Assemble
+	repairsFile  = "repairs"    // see Dir.SaveRepairs
+	asideDir     = "damaged"    // see Dir.SetAside
+	stagingDir   = "fetched"    // see Dir.StagingPath
 	tmpSuffix    = ".tmp"
 )
 
@@ -38,6 +41,9 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 		return false, fmt.Errorf("%s is %w: the command that created it was interrupted; repeat the command, or empty the directory", path, ErrAssembling)
 	}
 	slices.Sort(names)
+	if slices.Contains(names, stateFile) { // other names, such as asideDir, must not hide this one
+		names = []string{stateFile}
+	}
 	for _, name := range names {
 		if ignored(name) {
 			continue

@@ -5,6 +5,7 @@ package diskio
 import "syscall"
 
 var (
-	full      = []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT}
-	temporary = []syscall.Errno{syscall.EINTR, syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}
+	full       = []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT}
+	temporary  = []syscall.Errno{syscall.EINTR, syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}
+	unreadable = []syscall.Errno{syscall.EIO, syscall.EBADMSG}
 )

@@ -2,6 +2,7 @@ package diskio
 
 import (
 	"errors"
+	"io/fs"
 	"slices"
 	"syscall"
 )
@@ -14,6 +15,10 @@ func IsFull(err error) bool { return isOneOf(err, full) }
 // or the process or the system ran out of memory or of file descriptors. The operation can be
 // repeated, unless it is a sync: data may be lost after a sync has failed for any reason.
 func IsTemporary(err error) bool { return isOneOf(err, temporary) }
+
+// IsLost reports whether the error of a read says that the data is gone: the file is missing, or
+// the disk or the file system can't read it back.
+func IsLost(err error) bool { return errors.Is(err, fs.ErrNotExist) || isOneOf(err, unreadable) }
 
 func isOneOf(err error, list []syscall.Errno) bool {
 	if err == nil {

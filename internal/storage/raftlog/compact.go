@@ -62,7 +62,7 @@ func (l *Log) removeBefore(needed uint32) error {
 	l.mu.Unlock()
 	var errs []error
 	for _, s := range unneeded {
-		if err := l.opt.FS.Remove(s.path); err != nil {
+		if err := l.removeFile(segmentName(s.number)); err != nil {
 			errs = append(errs, fmt.Errorf("remove raft log segment: %w", err))
 		}
 		s.release()

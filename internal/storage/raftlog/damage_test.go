@@ -73,7 +73,7 @@ func checkRefusal(t *testing.T, path string, off int64, err error) {
 	if !ok || corrupt.File != path || corrupt.Offset > off {
 		t.Fatalf("flip at %s %d: %v", path, off, err)
 	}
-	for _, s := range []string{path, fmt.Sprint(corrupt.Offset), "empty data directory"} {
+	for _, s := range []string{path, fmt.Sprint(corrupt.Offset)} {
 		if !strings.Contains(err.Error(), s) {
 			t.Fatalf("%q does not say %q", err, s)
 		}

@@ -27,7 +27,7 @@ var (
 )
 
 // CorruptError is returned if data that was synced can't be read back. Open doesn't
-// change a damaged log. The member has to join again with an empty data directory.
+// change a damaged log.
 type CorruptError struct {
 	File   string // path of the segment
 	Offset int64  // in bytes
@@ -35,8 +35,7 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("raft log damaged: %s at byte %d: %s; move the data directory away and let this member join again with an empty data directory, or restore a snapshot if it was the only member",
-		e.File, e.Offset, e.Reason)
+	return fmt.Sprintf("raft log damaged: %s at byte %d: %s", e.File, e.Offset, e.Reason)
 }
 
 // Options configures a [Log]. The zero value is usable.
@@ -48,6 +47,10 @@ type Options struct {
 	// Room makes writes wait while the disk is full. If it is nil, a full disk is
 	// an error like any other.
 	Room *diskio.Room
+
+	// Accept, if not nil, is called by Open with the last index of an existing log, before
+	// Open changes a segment. Its error ends Open.
+	Accept func(last uint64) error
 
 	// OnSync, if not nil, is called with the duration of each sync by the goroutine
 	// that appends.
@@ -86,8 +89,9 @@ type Batch struct {
 // Log is an open Raft log. Only one goroutine at a time may call Append, Compact
 // and Close. The other methods may be called concurrently with them.
 type Log struct {
-	dir string
-	opt Options
+	dir  string
+	opt  Options
+	torn bool // see Torn
 
 	// Only the goroutine that appends uses these fields.
 	w       writer

@@ -44,10 +44,18 @@ func (l *Log) recover() error {
 		if s, err = l.replay(k, s.window); err != nil {
 			return err
 		}
+		k.seg.end.Store(s.off)
 	}
+	s.seg.end.Store(s.synced) // continueAfter copies the rest
+	l.torn = s.torn()
 	if missing := l.x.missing; missing != nil {
 		file := filepath.Join(l.dir, segmentName(chain[0].begin.prev))
 		return &CorruptError{File: file, Reason: fmt.Sprintf("the file is missing, and with it entries from %d to %d", missing.Index+1, l.x.mark.Index)}
+	}
+	if l.opt.Accept != nil {
+		if err := l.opt.Accept(l.x.last()); err != nil {
+			return err
+		}
 	}
 	return l.continueAfter(chain[len(chain)-1], s, numbers)
 }

@@ -35,6 +35,7 @@ type segment struct {
 	path   string
 	file   fsys.File
 	size   atomic.Int64 // of the file, in bytes
+	end    atomic.Int64 // of the last record that belongs to the log
 	refs   atomic.Int32
 }
 
@@ -100,6 +101,7 @@ func (l *Log) writeRecord() error {
 		return l.fail(err)
 	}
 	w.off = end
+	w.seg.end.Store(end)
 	w.seq++
 	l.limitBuffer()
 	return nil
@@ -191,6 +193,7 @@ func (l *Log) startSegment(number uint32, seq uint64, b begin, entries []*raftpb
 	}
 	l.limitBuffer()
 	seg := newSegment(number, path, f, end)
+	seg.end.Store(end)
 	l.w = writer{seg: seg, start: end, off: end, synced: end, seq: seq + 1}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -18,6 +18,8 @@
 //     are there, and the new one is complete or not there.
 //   - Received data is used only after its checksum was verified: that of each frame,
 //     that of each complete file, and after a restart that of each incomplete file.
+//   - A new or received snapshot becomes visible only after it has passed the state
+//     machine's [Check].
 //   - The newest snapshot is never deleted, nor one that is in use.
 //   - Paths, counts and sizes from another member are checked before anything is
 //     created or allocated for them.
@@ -37,4 +39,6 @@
 // While the receiver works, it sends "wait". A sender that gives up sends
 // "failed". If the connection breaks, the next transfer of the same snapshot
 // continues at the same place. That of another snapshot starts anew.
+//
+// With [Store.Fetch] and [Serve], the receiver opens the connection and sends "want" first.
 package snapshot

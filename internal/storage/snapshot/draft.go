@@ -48,8 +48,8 @@ func (d *Draft) Abort() {
 // Commit reads all files to compute their checksums, except unchanged files that
 // are hard links to a file of the previous snapshot.
 //
-// The error is [ErrStale], [ErrInvalid], [ErrNoSpace] or [ErrStorage]. The draft is
-// removed in any case.
+// The error is [ErrStale], [ErrInvalid], [ErrNoSpace], [ErrStorage], or [ErrDamaged] if
+// the state machine has supplied damaged files. The draft is removed in any case.
 func (d *Draft) Commit(m Meta) (*Snapshot, error) {
 	defer d.Abort()
 	snap, err := d.commit(m)
@@ -73,39 +73,53 @@ func (d *Draft) commit(meta Meta) (*Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	var fresh []File
 	for _, name := range files {
-		f, err := d.file(name, previous)
+		f, reused, err := d.file(name, previous)
 		if err != nil {
 			return nil, err
 		}
 		m.Files = append(m.Files, f)
+		if !reused {
+			fresh = append(fresh, f)
+		}
 	}
 	if err := m.check(); err != nil {
+		return nil, err
+	}
+	// The check follows the checksums, so that they are known to describe intact files. It
+	// precedes the publication, after which the previous snapshot and its log are deleted.
+	if err := s.checkFiles(d.Dir(), meta.Index, fresh, FullSpeed); err != nil {
 		return nil, err
 	}
 	if err := s.disk.syncTree(d.Dir()); err != nil {
 		return nil, err
 	}
-	return s.publish(d.dir, m)
+	return s.publish(d.dir, m, len(fresh) == len(files) || previous.checked.Load())
 }
 
 // file syncs one file of the draft and returns its manifest entry. If the file is an
-// unchanged hard link into the previous snapshot, the known checksum is reused.
-func (d *Draft) file(name string, previous *Snapshot) (File, error) {
+// unchanged hard link into an intact previous snapshot, the known checksum is reused.
+func (d *Draft) file(name string, previous *Snapshot) (f File, reused bool, err error) {
 	disk, full := d.store.disk, filepath.Join(d.Dir(), name)
 	info, err := disk.fs.Stat(full)
 	if err != nil {
-		return File{}, storageError(err)
+		return File{}, false, storageError(err)
 	}
-	f := File{Path: name, Size: info.Size(), Modified: info.ModTime().UnixNano()}
-	if old, ok := previous.file(name); ok && old.Size == f.Size && old.Modified == f.Modified {
+	f = File{Path: name, Size: info.Size(), Modified: info.ModTime().UnixNano()}
+	old, linked := previous.file(name)
+	if linked {
 		oldInfo, err := disk.fs.Stat(filepath.Join(previous.Dir(), name))
-		if err == nil && os.SameFile(oldInfo, info) {
-			f.CRC32C = old.CRC32C
-			return f, nil
-		}
+		linked = err == nil && os.SameFile(oldInfo, info)
+	}
+	if linked && old.Size == f.Size && old.Modified == f.Modified && previous.Damage() == nil {
+		return old, true, nil
 	}
 	size, sum, err := disk.checksum(full, maxTotal, true)
 	f.Size, f.CRC32C = size, sum.Sum32()
-	return f, err
+	if err == nil && linked && (f.Size != old.Size || f.CRC32C != old.CRC32C) {
+		// The files of a snapshot never change. A new checksum would hide the damage.
+		err = changed(filepath.Join(previous.Dir(), name), old, f.Size, f.CRC32C)
+	}
+	return f, false, err
 }

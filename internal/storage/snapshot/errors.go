@@ -12,6 +12,8 @@ var (
 	ErrInvalid = errors.New("invalid snapshot")
 	// ErrDamaged is returned if a file differs from its description in the manifest.
 	ErrDamaged = errors.New("damaged snapshot")
+	// ErrSender is returned if the sender can't read its snapshot, or has none.
+	ErrSender = errors.New("the sender gave up")
 	// ErrStale is returned if the store already has a newer snapshot.
 	ErrStale = errors.New("a newer snapshot already exists")
 	// ErrBusy is returned if the store is already receiving a snapshot.
@@ -35,6 +37,15 @@ func storageError(err error) error {
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}
 	return syncError(err)
+}
+
+// readError adds ErrDamaged to an error from reading a complete snapshot, if the error says
+// that the data is lost.
+func readError(err error) error {
+	if diskio.IsLost(err) {
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
+	}
+	return err
 }
 
 // syncError wraps the error of a sync in ErrStorage. It never uses ErrNoSpace, which

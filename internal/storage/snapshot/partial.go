@@ -282,7 +282,7 @@ func (p *partial) readProgress() (offset int64, sum uint32) {
 }
 
 // completePartial adds a snapshot to the store once all its files have been received.
-func (s *Store) completePartial(p *partial) (*Snapshot, error) {
+func (s *Store) completePartial(p *partial, pace Pace) (*Snapshot, error) {
 	data := filepath.Join(p.dir, dataDir)
 	if err := s.disk.syncTree(data); err != nil {
 		return nil, err
@@ -296,11 +296,19 @@ func (s *Store) completePartial(p *partial) (*Snapshot, error) {
 			return nil, storageError(err)
 		}
 		if info.Size() != f.Size {
-			return nil, fmt.Errorf("%w: %s has %d bytes, not %d", ErrDamaged, filepath.Join(data, f.Path), info.Size(), f.Size)
+			err := fmt.Errorf("%w: %s has %d bytes, not %d", ErrDamaged, filepath.Join(data, f.Path), info.Size(), f.Size)
+			return nil, errors.Join(err, s.removePartial())
 		}
 		f.Modified = info.ModTime().UnixNano()
 	}
-	snap, err := s.publish(p.dir, m)
+	// The sender may have computed its checksums from files that were already damaged.
+	if err := s.checkFiles(data, m.Meta.Index, m.Files, pace); err != nil {
+		if errors.Is(err, ErrDamaged) {
+			err = errors.Join(err, s.removePartial())
+		}
+		return nil, err
+	}
+	snap, err := s.publish(p.dir, m, true)
 	if err != nil {
 		return nil, err
 	}

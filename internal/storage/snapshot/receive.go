@@ -30,7 +30,7 @@ func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap M
 	if progress == nil {
 		progress = func(Meta, int64, int64) {}
 	}
-	r := &receiver{stream: &stream{conn: conn}, store: s, progress: progress}
+	r := &receiver{stream: &stream{conn: conn}, store: s, progress: progress, pace: Until(ctx)}
 	snap, message, err := r.receive()
 	if err != nil {
 		if refusal := refusalFor(err); refusal != nil {
@@ -52,6 +52,7 @@ func (s *Store) Receive(ctx context.Context, conn net.Conn, progress func(snap M
 type receiver struct {
 	*stream
 	store    *Store
+	pace     Pace
 	progress func(snap Meta, have, total int64)
 }
 
@@ -109,6 +110,9 @@ func (r *receiver) receiveOffer() (manifest, []byte, error) {
 		return manifest{}, nil, err
 	}
 	p, err := r.stream.receive()
+	if err == nil && p.Failed != "" {
+		return manifest{}, nil, fmt.Errorf("%w: %s", ErrSender, p.Failed)
+	}
 	if err == nil && p.Offer == nil {
 		err = fmt.Errorf("%w: unexpected packet", wire.ErrCorruptFrame)
 	}
@@ -152,7 +156,7 @@ func (r *receiver) receiveFiles(p *partial) (*Snapshot, error) {
 	}
 	var snap *Snapshot
 	err := r.withKeepalive(func() (err error) {
-		snap, err = r.store.completePartial(p)
+		snap, err = r.store.completePartial(p, r.pace)
 		return err
 	})
 	return snap, err

@@ -180,7 +180,7 @@ func (s *sender) sendFile(ctx context.Context, f File, offset int64) error {
 	name := filepath.Join(s.snap.Dir(), f.Path)
 	file, err := s.snap.disk.fs.Open(name)
 	if err != nil {
-		return storageError(err)
+		return readError(storageError(err))
 	}
 	defer file.Close()
 	sum, whole := crc32.New(castagnoli), offset == 0
@@ -195,7 +195,7 @@ func (s *sender) sendFile(ctx context.Context, f File, offset int64) error {
 			if err == io.EOF {
 				return fmt.Errorf("%w: %s ends at %d of %d bytes", ErrDamaged, name, offset+int64(n), f.Size)
 			}
-			return storageError(err)
+			return readError(storageError(err))
 		}
 		sum.Write(b)
 		if err := s.sendChunk(s.frame[:wire.FrameHeaderLen+n]); err != nil {

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -18,6 +19,9 @@ type Snapshot struct {
 	disk disk
 	dir  string
 	refs int // users; guarded by the lock of the store
+
+	checked atomic.Bool           // the files have passed the Check of the store
+	damage  atomic.Pointer[error] // see Damage
 }
 
 // These are the names of the entries in a snapshot's directory.
@@ -35,22 +39,6 @@ func (s *Snapshot) Dir() string { return filepath.Join(s.dir, dataDir) }
 func (s *Snapshot) Size() int64 {
 	m := s.manifest()
 	return m.total()
-}
-
-// Verify reads all files and compares them with the manifest. If a file has
-// changed, the error wraps [ErrDamaged].
-func (s *Snapshot) Verify() error {
-	for _, f := range s.Files {
-		name := filepath.Join(s.Dir(), f.Path)
-		size, sum, err := s.disk.checksum(name, f.Size+1, false)
-		if err != nil {
-			return err
-		}
-		if size != f.Size || sum.Sum32() != f.CRC32C {
-			return changed(name, f, size, sum.Sum32())
-		}
-	}
-	return nil
 }
 
 // changed returns the error for a file that differs from the manifest.
@@ -76,13 +64,14 @@ func (s *Snapshot) manifest() manifest {
 }
 
 // openSnapshot reads the manifest of a snapshot. It returns ErrDamaged unless each file
-// has the size that the manifest states.
+// has the size that the manifest states. If the manifest is intact, the snapshot is returned
+// with that error.
 func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
 	s := &Snapshot{disk: disk{fs}, dir: dir}
 	name := filepath.Join(dir, manifestName)
 	b, err := s.disk.readFile(name, maxManifest+int64(manifestHead))
 	if err != nil {
-		return nil, err
+		return nil, readError(err)
 	}
 	m, err := decodeManifest(b)
 	if err != nil {
@@ -92,16 +81,7 @@ func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
 	if want := dirName(s.Index, s.Term); filepath.Base(dir) != want {
 		return nil, fmt.Errorf("%w: the manifest %s belongs to another snapshot, %s", ErrDamaged, name, want)
 	}
-	for _, f := range s.Files {
-		info, err := fs.Stat(filepath.Join(s.Dir(), f.Path))
-		if err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrDamaged, storageError(err))
-		}
-		if info.Size() != f.Size {
-			return nil, fmt.Errorf("%w: %s ends at byte %d, the manifest says %d", ErrDamaged, filepath.Join(s.Dir(), f.Path), info.Size(), f.Size)
-		}
-	}
-	return s, nil
+	return s, s.noteDamage(s.verifySizes())
 }
 
 // Image is the former name of Snapshot.

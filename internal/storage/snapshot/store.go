@@ -15,9 +15,11 @@ import (
 // Store holds the snapshots of one member. Its methods may be called concurrently.
 // Those that write to disk may take long.
 type Store struct {
-	disk      disk
-	dir       string
-	saveEvery int64 // bytes received between two records of the progress
+	disk       disk
+	dir        string
+	saveEvery  int64 // bytes received between two records of the progress
+	check      Check // may be nil
+	unreadable error // see Unreadable
 
 	publishing sync.Mutex // held while a snapshot is made visible
 
@@ -44,12 +46,34 @@ const (
 // If a manifest can't be read, or a file is missing or has the wrong size, the
 // error wraps [ErrDamaged].
 func Open(dir string, fs fsys.FS) (*Store, error) {
-	s := &Store{disk: disk{fs}, dir: dir, saveEvery: 16 << 20}
+	s, err := OpenChecked(dir, fs, nil)
+	if err != nil {
+		return nil, err
+	}
+	err = s.unreadable
+	for _, snap := range s.snapshots {
+		err = cmp.Or(err, snap.Damage())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open snapshots in %s: %w; start the member, which repairs the damage if it can", dir, err)
+	}
+	return s, nil
+}
+
+// OpenChecked is like [Open], but the store applies check, if it is not nil, to each new or
+// received snapshot. Damage is no error: the caller must consult [Store.Unreadable] and
+// [Snapshot.Damage].
+func OpenChecked(dir string, fs fsys.FS, check Check) (*Store, error) {
+	s := &Store{disk: disk{fs}, dir: dir, saveEvery: 16 << 20, check: check}
 	if err := s.load(); err != nil {
 		return nil, fmt.Errorf("open snapshots in %s: %w", dir, err)
 	}
 	return s, nil
 }
+
+// Unreadable returns an [ErrDamaged] if the manifest of the newest snapshot was damaged when the
+// store was opened. The store does not list that snapshot.
+func (s *Store) Unreadable() error { return s.unreadable }
 
 func (s *Store) load() error {
 	if err := s.disk.mkdir(s.dir); err != nil {
@@ -67,23 +91,34 @@ func (s *Store) load() error {
 	if err != nil {
 		return storageError(err)
 	}
+	slices.Sort(names) // sorts the snapshots by index
+	var unreadable []string
 	for _, name := range names {
 		dir := filepath.Join(s.dir, name)
 		switch {
 		case strings.HasPrefix(name, snapshotPrefix):
 			snap, err := openSnapshot(s.disk.fs, dir)
-			if err != nil {
-				return fmt.Errorf("snapshot %s: %w; the disk is failing, or somebody changed the files: "+
-					"put that directory back from a copy, or give this member a new data directory and let it join again", name, err)
+			switch {
+			case err != nil && !errors.Is(err, ErrDamaged):
+				return fmt.Errorf("snapshot %s: %w", name, err)
+			case snap == nil:
+				s.unreadable, unreadable = err, append(unreadable, dir)
+			default:
+				s.unreadable, s.snapshots = nil, append(s.snapshots, snap)
 			}
-			s.snapshots = append(s.snapshots, snap)
 		case strings.HasPrefix(name, draftPrefix), strings.HasPrefix(name, trashPrefix), name == partialName && !s.resumable():
 			if err := s.disk.remove(dir); err != nil {
 				return err
 			}
 		}
 	}
-	slices.SortFunc(s.snapshots, func(a, b *Snapshot) int { return cmp.Compare(a.Index, b.Index) })
+	if s.unreadable == nil { // a newer snapshot has replaced them
+		for _, dir := range unreadable {
+			if err := s.delete(dir); err != nil {
+				return err
+			}
+		}
+	}
 	return s.removeStalePartial()
 }
 
@@ -170,8 +205,9 @@ func (s *Store) delete(dir string) error {
 
 // publish turns dir into a snapshot of the store: it writes the manifest and renames dir.
 // The files in dir must already be durable. If the store has a snapshot with the same
-// index, publish returns that snapshot and leaves dir in place.
-func (s *Store) publish(dir string, m manifest) (*Snapshot, error) {
+// index, publish returns that snapshot and leaves dir in place. checked says whether all
+// files have passed the Check.
+func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error) {
 	b, err := m.encode()
 	if err != nil {
 		return nil, err
@@ -188,6 +224,7 @@ func (s *Store) publish(dir string, m manifest) (*Snapshot, error) {
 		return snap, err
 	}
 	snap := &Snapshot{Meta: m.Meta, Files: m.Files, disk: s.disk, dir: filepath.Join(s.dir, dirName(m.Meta.Index, m.Meta.Term))}
+	snap.checked.Store(checked)
 	if err := s.disk.rename(dir, snap.dir); err != nil {
 		return nil, err
 	}

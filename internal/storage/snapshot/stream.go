@@ -27,6 +27,7 @@ type packet struct {
 	Refused *Refusal  `json:"refused,omitempty"` // from the receiver
 	Failed  string    `json:"failed,omitempty"`  // from the sender: why it gives up
 	Wait    bool      `json:"wait,omitempty"`    // from the receiver: it is still working
+	Want    uint64    `json:"want,omitempty"`    // from the receiver, in Store.Fetch: the lowest acceptable index
 }
 
 // position is the point at which a transfer resumes: byte Offset of the file with index
@@ -85,7 +86,7 @@ func (s *stream) receiveChunk(limit int) ([]byte, error) {
 	case kind == wire.KindSnapshot:
 		var p packet
 		if json.Unmarshal(b, &p) == nil && p.Failed != "" {
-			return nil, fmt.Errorf("the sender gave up: %s", p.Failed)
+			return nil, fmt.Errorf("%w: %s", ErrSender, p.Failed)
 		}
 		return nil, fmt.Errorf("%w: unexpected packet", wire.ErrCorruptFrame)
 	case kind != wire.KindChunk:

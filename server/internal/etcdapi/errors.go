@@ -43,7 +43,7 @@ func (s *Server) toGRPC(err error) error {
 			return refusals[r.Code]
 		}
 		return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
-	case is(muster.ErrStopped), is(kv.ErrClosed):
+	case is(muster.ErrStopped), is(kv.ErrClosed), kv.IsDamage(err):
 		return rpctypes.ErrGRPCStopped
 	case is(muster.ErrTooLarge):
 		return rpctypes.ErrGRPCRequestTooLarge

@@ -35,6 +35,7 @@ type Node interface {
 	Status() *cluster.Status
 	Why() []event.Reason
 	Traffic() []cluster.Traffic
+	Repairs() (found, repaired uint64)
 }
 
 // Store has the methods of *kv.Store that the metrics use.

@@ -199,6 +199,7 @@ func (f *Flags) registerTiming(set *pflag.FlagSet) {
 	set.DurationVar(&n.ElectionTimeout, "election-timeout", time.Second, "time without a leader before an election starts; at least five heartbeats")
 	set.Int64Var(&n.SnapshotLogBytes, "snapshot-log-bytes", 64<<20, "how many bytes the log grows between snapshots; after a snapshot, older log is deleted")
 	set.Int64Var(&n.SnapshotSendBytesPerSecond, "snapshot-send-rate", 0, "how many bytes of a snapshot to send per second (default: no limit)")
+	set.DurationVar(&n.ScrubInterval, "scrub-interval", time.Minute, "pause between two checks of all files for damage, which read up to 8 MiB per second; a negative value checks none")
 	set.DurationVar(&f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond, "log requests that take longer than this, at most one per second; a negative value logs none")
 	set.DurationVar(&f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute, "how often to send progress notifications to watches that ask for them")
 	set.DurationVar(&f.server.CorruptCheck.Every, "corrupt-check-time", 0, "how often the leader compares the members' data; it raises the alarm CORRUPT for a member that differs (default: never)")

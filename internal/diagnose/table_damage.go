@@ -1,0 +1,17 @@
+package diagnose
+
+// damageRows holds the reasons about damaged files.
+var damageRows = []row{
+	{"damage_repairing", "this node is repairing damage in its data directory: {error}",
+		"wait; the repair may need a leader"},
+	{"damage_needs_snapshot", "this node's data is damaged ({error}); it keeps its log, and waits for an intact " +
+		"snapshot from another member: {progress}",
+		"start a member that has intact data; if there is none, restore a backup with `muster restore`"},
+	{"damage_needs_quorum", "this node's data is damaged ({error}); it keeps its files until a quorum of the other " +
+		"members admits it under a new identity: {progress}",
+		"start the other members; if a majority is lost or damaged, stop the intact member with the most data, run " +
+			"`muster recover force-new --data-dir DIR --cluster {cluster name}` on it, and start it; this node then " +
+			"joins by itself, and writes that the intact member lacks are lost"},
+	{"damage_repaired", "{repair}, {time} ago; the damage was: {error}",
+		"look for disk errors in the system's log; this notice ends after ten minutes"},
+}

@@ -1,0 +1,115 @@
+package member
+
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+)
+
+// ErrLogIncomplete means that damage at the end of the log has destroyed entries that this member
+// had acknowledged. It is also an [ErrCorrupt].
+var ErrLogIncomplete = fmt.Errorf("%w: the end of the log is lost", ErrCorrupt)
+
+// rewrite is the replacement of a damaged snapshot or log while the member runs. Neither is needed
+// once there is a snapshot of the state machine at a later index.
+type rewrite struct {
+	log   bool   // the log is damaged
+	after uint64 // the new snapshot must have a higher index; 0 until the log has a new segment
+	done  func() // nil: nothing is being replaced
+}
+
+// ReplaceSnapshot takes a new snapshot, even if nothing is written. It then calls done. Only one
+// call of ReplaceSnapshot or ReplaceLog may be pending. The node must be in a cluster.
+func (m *Member) ReplaceSnapshot(done func()) {
+	m.snapshots.rewrite = rewrite{after: m.disk.Log.LastIndex(), done: done}
+}
+
+// ReplaceLog is like ReplaceSnapshot, but also deletes all present segments of the log.
+func (m *Member) ReplaceLog(done func()) {
+	m.snapshots.rewrite = rewrite{log: true, done: done}
+	m.runtime.Append(AppendJob{Rotate: true})
+}
+
+// ReplaceDocuments saves the state and the peers document again, from memory. It then calls done.
+func (m *Member) ReplaceDocuments(done func()) {
+	defer done()
+	if m.failed || !m.save(m.state) || m.runs.saving {
+		return
+	}
+	if err := m.disk.State.SavePeers(peersDoc{m.runs.saved}); err != nil {
+		m.fail(err)
+	}
+}
+
+// continueRewrite runs after each tick while a rewrite waits for its snapshot.
+func (m *Member) continueRewrite() {
+	s := &m.snapshots
+	if applied, _ := m.Indexes(); applied > max(s.rewrite.after, s.current.img.Index) {
+		m.takeSnapshot()
+		return
+	}
+	// A snapshot needs a new index. An update that changes nothing provides one, also under a
+	// leader of an earlier release.
+	if self, ok := m.view.Membership.Member(m.cfg.Self.NodeID); ok && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
+		m.updateOwnEntry(wire.Change{
+			Request: fmt.Sprintf("repair-%s-%d-%d", self.ID, m.cfg.Epoch, m.ticks),
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(m.cfg.Self.Member(self.Role))}},
+			Why:     "the member replaces a damaged file",
+		})
+	}
+}
+
+// covers reports whether a snapshot or a compaction at index makes the damaged file unnecessary.
+func (r *rewrite) covers(index uint64) bool { return r.after > 0 && index > r.after }
+
+func (r *rewrite) finish() {
+	r.done()
+	*r = rewrite{}
+}
+
+// logMaintained handles a finished rotation or compaction of the log.
+func (m *Member) logMaintained(j AppendJob) {
+	switch r := &m.snapshots.rewrite; {
+	case j.Rotate:
+		r.after = m.disk.Log.LastIndex()
+	case r.log && r.covers(j.Compact):
+		r.finish()
+	}
+}
+
+// CurrentSnapshot returns the snapshot that this member would send, or nil. It may be deleted as
+// soon as another one is current.
+func (m *Member) CurrentSnapshot() *snapshot.Image { return m.snapshots.current.img }
+
+// SnapshotFor acquires a snapshot with at least the given index, for a member whose own is damaged.
+// If there is none, it returns nil and begins to take one.
+func (m *Member) SnapshotFor(index uint64) (_ *snapshot.Image, release func()) {
+	img := m.snapshots.current.img
+	if img != nil && img.Index >= index {
+		return img, m.disk.Snapshots.Acquire(img)
+	}
+	if applied, _ := m.Indexes(); img != nil && applied >= index {
+		m.takeSnapshot()
+	}
+	return nil, nil
+}
+
+// transferTimeouts is the number of election timeouts between two requests of SenderDamaged.
+const transferTimeouts = 10
+
+// SenderDamaged handles a damaged snapshot from a member of an earlier release. Such a leader does
+// not notice its damage, and would send the same files for ever. So it is asked to transfer
+// leadership.
+func (m *Member) SenderDamaged(from cluster.NodeID) {
+	if from != m.view.Status.Leader || m.ticks < m.snapshots.nextTransfer {
+		return
+	}
+	m.snapshots.nextTransfer = m.ticks + uint64(transferTimeouts*m.cfg.ElectionTicks)
+	m.Change(wire.Change{
+		Request: fmt.Sprintf("damaged-%s-%d-%d", m.cfg.Self.NodeID, m.cfg.Epoch, m.ticks),
+		Steps:   []wire.Step{{Op: wire.OpTransfer}},
+		Why:     "the leader's snapshot is damaged",
+	}, func(wire.ChangeReply) {})
+}

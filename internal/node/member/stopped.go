@@ -1,0 +1,89 @@
+package member
+
+import (
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// This file serves a node that can't run as a member until its disk is repaired.
+
+// NewIdle returns a node that is in no cluster, and neither founds nor joins one. It does not use
+// cfg.Disk.
+func NewIdle(cfg Config, runtime Runtime) *Member {
+	m := &Member{cfg: cfg, runtime: runtime}
+	m.publish()
+	return m
+}
+
+// StoppedView returns the View with which a member that does not run greets and checks its peers.
+func StoppedView(cfg Config, state State) *View { return (&Member{cfg: cfg, state: state}).newView() }
+
+// JoiningView returns the View of a new node that may join only the given cluster.
+func JoiningView(cfg Config, id cluster.ClusterID) *View {
+	v := StoppedView(cfg, State{})
+	v.pinned = id
+	return v
+}
+
+// JoinedState returns the State of a node that was just added to a cluster with this membership.
+func JoinedState(all *cluster.Membership) State {
+	return State{
+		Durable:    formation.Durable{Stage: wire.InCluster, ClusterID: all.ID},
+		Hint:       all,
+		Generation: all.Generation,
+		Features:   all.Features,
+	}
+}
+
+// SaveJoined saves the state of a node that was just added, and the leader's record of each
+// member's latest process start.
+func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) error {
+	if err := docs.SavePeers(peersDoc{met}); err != nil {
+		return err
+	}
+	return docs.SaveState(state)
+}
+
+// KnownPeers returns the addresses of the members other than the named one, from the parts of a
+// damaged disk that can be read. alone is true if nothing on the disk indicates another member.
+// disk.Log may be nil.
+func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone bool) {
+	all := lastMembership(state, disk)
+	for _, m := range all.Members {
+		if m.Name != name {
+			addrs = append(addrs, m.PeerAddr)
+		}
+	}
+	// The damaged part may have added members. They will connect to this node.
+	var doc peersDoc
+	_, err := disk.State.LoadPeers(&doc)
+	alone = len(addrs) == 0 && err == nil
+	for id := range doc.Met {
+		alone = alone && slices.ContainsFunc(all.Removed, func(t cluster.Tombstone) bool { return t.ID == id })
+	}
+	return addrs, alone
+}
+
+// lastMembership returns the newest membership that can be read from a damaged disk.
+func lastMembership(state *State, disk Disk) cluster.Membership {
+	img := disk.Snapshots.Newest()
+	if img != nil && disk.Log != nil && len(img.Membership.Members) > 0 {
+		if r, err := replica.Replay(img.Membership.Members[0], disk.Log, raftSnapshot(img)); err == nil {
+			return r.Membership
+		}
+	}
+	if img != nil {
+		return img.Membership
+	}
+	if state.Hint != nil {
+		return *state.Hint
+	}
+	if g, err := wire.DecodeGenesis(state.Genesis); err == nil {
+		return g.Membership(state.ClusterID)
+	}
+	return cluster.Membership{}
+}

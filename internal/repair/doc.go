@@ -1,0 +1,22 @@
+// Package repair opens the data directory of a starting node, and repairs damage in it.
+//
+// [Open] makes the repairs that need no other member. [Disk.FromPeers] makes the others. The
+// first method in this list that applies is used:
+//
+//   - A damaged state machine is rebuilt from the member's snapshot and log.
+//   - A damaged snapshot is replaced by the empty first snapshot, if the log is still complete, or
+//     by a snapshot of any other member. A snapshot holds only committed entries, so no quorum is
+//     needed. The member keeps its log, its vote and its identity.
+//   - With a damaged log, state or identity, the member may have forgotten a vote or an
+//     acknowledgement, so its identity must never be used again. The node asks to join its
+//     cluster under a new identity.
+//
+// # Invariants
+//
+//   - The log and the identity stay in place until the cluster has committed the addition of the
+//     new identity. The old identity takes no part in that commit. So the commit shows that a quorum
+//     works without this disk, and that its leader has every committed entry.
+//   - The state file always names the cluster. So the node never founds or joins another one.
+//   - A snapshot stays in place until its replacement is verified and durable.
+//   - After a crash at any step, the next start continues the repair.
+package repair

@@ -1,0 +1,67 @@
+package repair
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+const busyRepairing = "this node is repairing its data directory"
+
+// handler is the transport.Handler of a node that waits for its repair. It responds to probes, by
+// which a leader checks the address of a new member, and to nothing else.
+type handler struct {
+	remote *remote
+	view   *atomic.Pointer[member.View]
+}
+
+// Hello implements transport.Handler.
+func (h *handler) Hello() wire.Hello {
+	hello := h.view.Load().Hello()
+	hello.Now = time.Now().UnixMilli()
+	return hello
+}
+
+// Check implements transport.Handler. This node sends requests only to members of its own cluster,
+// and not to those that a re-formed cluster has left behind.
+func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
+	forMember := inbound && (peer.To != 0 || peer.Purpose != wire.ForControl)
+	peer.To, peer.Purpose = 0, wire.ForControl
+	if refusal := h.view.Load().CheckPeer(peer, inbound); refusal != nil {
+		return refusal
+	}
+	r := h.remote
+	ours := peer.Stage == wire.InCluster && peer.ClusterID == r.clusterID && peer.Generation >= r.generation
+	if ours {
+		r.learn(peer.Self.PeerAddr)
+	}
+	switch {
+	case forMember:
+		return &wire.Refusal{Code: wire.RefusedNotMember, Reason: busyRepairing}
+	case !inbound && !ours:
+		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "it is not a working member of this node's cluster"}
+	}
+	return nil
+}
+
+// Control implements transport.Handler.
+func (h *handler) Control(_ context.Context, _ wire.Hello, req wire.Request) wire.Response {
+	if req.Probe != nil {
+		return wire.Response{Probe: &wire.ProbeReply{}}
+	}
+	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: busyRepairing}}
+}
+
+// The following methods of transport.Handler are never called, because Check refuses such
+// connections and the transport has no peers.
+
+func (*handler) Messages(wire.Hello, *wire.Batch) error                   { return nil }
+func (*handler) Snapshot(context.Context, wire.Hello, net.Conn)           {}
+func (*handler) Question(context.Context, wire.Hello, []byte) wire.Answer { return wire.Answer{} }
+func (*handler) Unreachable(cluster.NodeID)                               {}
+func (*handler) Refused(cluster.NodeID, string, *wire.Refusal)            {}

@@ -1,0 +1,284 @@
+package repair
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Options configures [Open].
+type Options struct {
+	Dir     datadir.Options
+	Log     raftlog.Options // Open sets FS and Accept
+	Machine statemachine.Machine
+
+	// Accept is called before the log and the state machine are opened. Its error ends Open.
+	Accept func(*member.State) error
+}
+
+// need is what a disk needs from other members.
+type need int
+
+const (
+	needNothing need = iota
+	needSnapshot
+	needIdentity
+)
+
+// Disk is an open data directory. If [Disk.NeedsPeers] is true, its Log may be nil and its Identity
+// zero, and no member may run on it until [Disk.FromPeers] has succeeded.
+type Disk struct {
+	member.Disk // without Pin
+	Dir         *datadir.Dir
+	Identity    datadir.Identity
+	Journal     *damage.Journal
+
+	opt   Options
+	state member.State
+	need  need
+	peers []string // addresses of the other members, as far as the disk knows them
+
+	machineErr error // why acceptLog could not open the state machine
+}
+
+// Open opens the data directory at path and the state machine. It returns an error for damage
+// that can't be repaired, and leaves the damaged files in place.
+func Open(path string, opt Options) (*Disk, error) {
+	dir, identityErr := datadir.Open(path, opt.Dir)
+	if errors.Is(identityErr, datadir.ErrDamaged) {
+		dir, _ = datadir.OpenWithoutIdentity(path, opt.Dir) // identityErr explains a failure better
+	}
+	if dir == nil {
+		return nil, withAdvice(identityErr)
+	}
+	d := &Disk{Disk: member.Disk{State: dir}, Dir: dir, Identity: dir.Identity(), opt: opt}
+	d.opt.Log.FS, d.opt.Log.Accept = dir.FS(), d.acceptLog
+	if err := d.open(identityErr); err != nil {
+		_ = d.Close() // the first error is returned
+		return nil, err
+	}
+	return d, nil
+}
+
+// NeedsPeers reports whether the disk has damage that only [Disk.FromPeers] can repair.
+func (d *Disk) NeedsPeers() bool { return d.need != needNothing }
+
+// Close closes everything that Open has opened.
+func (d *Disk) Close() error {
+	var errs []error
+	if d.Machine != nil {
+		errs = append(errs, d.Machine.Close())
+	}
+	if d.Log != nil {
+		errs = append(errs, d.Log.Close())
+	}
+	return errors.Join(append(errs, d.Dir.Close())...)
+}
+
+func (d *Disk) open(identityErr error) (err error) {
+	if d.Journal, err = damage.Open(d.Dir); err != nil {
+		return err
+	}
+	if err := d.Journal.CheckLimits(); err != nil {
+		return err
+	}
+	if d.Snapshots, err = d.openSnapshots(d.Dir.SnapshotPath()); err != nil {
+		return err
+	}
+	stateErr := d.loadState()
+	if stateErr != nil && d.state.Stage != wire.InCluster {
+		return withAdvice(stateErr)
+	}
+	if err := d.opt.Accept(&d.state); err != nil {
+		return err
+	}
+	switch {
+	case identityErr != nil:
+		err = d.require(needIdentity, datadir.PartIdentity, identityErr)
+	case stateErr != nil:
+		err = d.require(needIdentity, datadir.PartState, stateErr)
+	default:
+		if err = d.openLog(); isDamage(err) {
+			err = d.require(needIdentity, datadir.PartLog, err)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if err := d.openMachine(); err != nil || d.NeedsPeers() {
+		return err
+	}
+	if err := d.checkSnapshot(); err != nil || d.NeedsPeers() {
+		return err
+	}
+	return d.checkPeersFile()
+}
+
+// isDamage reports whether err says that a file of the data directory is damaged or missing.
+func isDamage(err error) bool {
+	_, log := errors.AsType[*raftlog.CorruptError](err)
+	return log || errors.Is(err, datadir.ErrDamaged) || errors.Is(err, snapshot.ErrDamaged) ||
+		errors.Is(err, member.ErrCorrupt)
+}
+
+// withAdvice adds what an operator can do, if err is damage that this node can't repair.
+func withAdvice(err error) error {
+	if !isDamage(err) {
+		return err
+	}
+	return fmt.Errorf("%w; this node knows no other copy to repair it from: put the file back, or restore a backup "+
+		"with `muster restore`; if other members run, start this node with an empty data directory and --join-only", err)
+}
+
+// loadState sets d.state. If the file is damaged or missing, it returns that error, and takes the
+// cluster from the snapshot if there is one.
+func (d *Disk) loadState() error {
+	found, err := d.Dir.LoadState(&d.state)
+	snap := d.Snapshots.Newest()
+	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
+		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
+	}
+	if isDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
+		d.state = member.JoinedState(&snap.Membership)
+	}
+	return err
+}
+
+// openLog sets d.Log, and records the number of the log's new segment.
+func (d *Disk) openLog() (err error) {
+	fs, path, known := d.Dir.FS(), d.Dir.LogPath(), d.Journal.Record()
+	if err := fs.MkdirAll(path, 0o700); err != nil {
+		return err
+	}
+	// The check precedes raftlog.Open, which creates a segment with the next number.
+	newest, err := raftlog.NewestSegment(fs, path)
+	switch {
+	case err != nil:
+		return err
+	case known.Repair.LogIncomplete:
+		return member.ErrLogIncomplete
+	case d.state.Begun && newest < max(known.Segment, 1):
+		return fmt.Errorf("%w: the newest file of the log in %s is gone", member.ErrCorrupt, path)
+	}
+	if d.Log, err = raftlog.Open(path, d.opt.Log); err != nil {
+		return fmt.Errorf("open log: %w", err)
+	}
+	d.TornLog = d.Log.Torn()
+	return d.Journal.Update(func(r *damage.Record) { r.Segment = newest + 1 })
+}
+
+// acceptLog returns an error if a log that ends at index last has lost entries. By itself, a
+// truncated log looks like the result of a crash, and raftlog.Open would make the loss permanent.
+func (d *Disk) acceptLog(last uint64) error {
+	if d.state.Begun && last == 0 {
+		return fmt.Errorf("%w: the log in %s is empty", member.ErrCorrupt, d.Dir.LogPath())
+	}
+	if !d.Journal.Record().Repair.DiscardMachine {
+		d.machineErr = d.tryOpenMachine()
+	}
+	if d.Opened > last {
+		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log in %s ends at %d",
+			member.ErrCorrupt, d.Opened, d.Dir.LogPath(), last)
+	}
+	return nil
+}
+
+// openSnapshots opens a store that verifies snapshots with the state machine, if that is a Verifier.
+func (d *Disk) openSnapshots(path string) (*snapshot.Store, error) {
+	var check snapshot.Check
+	if v, ok := d.opt.Machine.(statemachine.Verifier); ok {
+		check = func(dir string, index uint64, files []string, pace snapshot.Pace) error {
+			err := v.VerifyCheckpoint(dir, index, files, pace)
+			if errors.Is(err, statemachine.ErrDamaged) {
+				return fmt.Errorf("%w: %w", snapshot.ErrDamaged, err)
+			}
+			return err
+		}
+	}
+	return snapshot.OpenChecked(path, d.Dir.FS(), check)
+}
+
+// openMachine opens the state machine. If its files are damaged, it sets them aside and opens an
+// empty one, which the member fills from the snapshot and the log.
+func (d *Disk) openMachine() error {
+	if !d.Journal.Record().Repair.DiscardMachine {
+		cause := d.machineErr
+		if cause == nil && d.Machine == nil {
+			cause = d.tryOpenMachine()
+		}
+		if !errors.Is(cause, statemachine.ErrDamaged) {
+			return cause
+		}
+		if err := d.Journal.Found(datadir.PartMachine, cause); err != nil {
+			return err
+		}
+	}
+	// The files stay in place if nothing can replace them.
+	if !d.NeedsPeers() {
+		if err := d.checkSnapshot(); err != nil {
+			return err
+		}
+	}
+	err := d.Journal.Update(func(r *damage.Record) { r.Repair.Method = cmp.Or(r.Repair.Method, event.RepairRebuilt) })
+	if err != nil {
+		return err
+	}
+	if err := d.Journal.SetAside(datadir.PartMachine); err != nil {
+		return err
+	}
+	return d.tryOpenMachine()
+}
+
+func (d *Disk) tryOpenMachine() error {
+	if _, err := d.Dir.FS().Stat(d.Dir.MachinePath()); err != nil {
+		if err := d.Dir.FS().MkdirAll(d.Dir.MachinePath(), 0o700); err != nil {
+			return err
+		}
+		if err := fsys.SyncDir(d.Dir.FS(), d.Dir.Path()); err != nil {
+			return err
+		}
+	}
+	opened, err := d.opt.Machine.Open(d.Dir.MachinePath())
+	if err != nil {
+		return fmt.Errorf("open state machine: %w", err)
+	}
+	d.Machine, d.Opened = d.opt.Machine, opened
+	return nil
+}
+
+// checkPeersFile sets a damaged peers file aside. The member learns its content again when the
+// others connect.
+func (d *Disk) checkPeersFile() error {
+	cause := d.Dir.Verify(datadir.PartPeers)
+	if !isDamage(cause) {
+		return cause
+	}
+	if err := d.Journal.Found(datadir.PartPeers, cause); err != nil {
+		return err
+	}
+	return d.Journal.SetAside(datadir.PartPeers)
+}
+
+// require records that the damage in part can be repaired only by other members. It returns the
+// damage as an error if there are none.
+func (d *Disk) require(n need, part datadir.Part, cause error) error {
+	peers, alone := member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
+	if alone || d.state.Stage != wire.InCluster || d.state.RolledBack != "" || d.state.Outdated != "" {
+		if d.Journal.Record().Pending() {
+			return errors.Join(withAdvice(cause), d.Journal.Abandon())
+		}
+		return withAdvice(cause)
+	}
+	d.need, d.peers = n, peers
+	return d.Journal.Found(part, cause)
+}

@@ -1,0 +1,282 @@
+package repair
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+)
+
+const (
+	// retryHeartbeats is the number of heartbeat intervals between two rounds of requests.
+	retryHeartbeats = 5
+	// maxAddrs limits the number of addresses that are asked.
+	maxAddrs = 256
+	// maxNotes limits the number of addresses that a reason describes.
+	maxNotes = 5
+)
+
+// Peers configures [Disk.FromPeers].
+type Peers struct {
+	Member    member.Config // with the Identity of the Disk
+	Network   transport.Network
+	Listeners []net.Listener // at least one; closed by FromPeers
+	Discovery []discovery.Provider
+	Report    func(event.Reason) // called with what the repair waits for
+}
+
+// remote is the state of one call of FromPeers.
+type remote struct {
+	disk   *Disk
+	cfg    Peers
+	staged *snapshot.Store // receives a snapshot, if the disk needs one
+
+	clusterID  cluster.ClusterID
+	generation uint64 // the highest one that the disk knows
+
+	successor   member.Config        // the new identity, which exists only in memory so far
+	asMember    *transport.Transport // connects under the old identity
+	asSuccessor *transport.Transport // connects and listens under the new identity
+
+	memberView, successorView atomic.Pointer[member.View]
+
+	mu    sync.Mutex
+	addrs []string
+}
+
+// FromPeers repairs the disk with the help of other members. It tries until ctx ends. It returns
+// earlier if the disk fails, or if the cluster refuses this member for good.
+func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
+	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: d.state.Generation}
+	r.memberView.Store(member.StoppedView(cfg.Member, d.state))
+	r.drawSuccessor()
+	r.learn(slices.Concat(d.peers, cfg.Member.Seeds)...)
+	r.asMember = transport.New(transport.Config{Network: cfg.Network, Handler: &handler{r, &r.memberView}})
+	defer r.asMember.Close()
+	r.asSuccessor = transport.New(transport.Config{
+		Network:  cfg.Network,
+		Listener: cfg.Listeners[0],
+		More:     cfg.Listeners[1:],
+		Handler:  &handler{r, &r.successorView},
+	})
+	defer r.asSuccessor.Close()
+	r.asSuccessor.Start()
+
+	var finding sync.WaitGroup
+	defer finding.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for _, p := range cfg.Discovery {
+		finding.Go(func() { p.Find(ctx, cfg.Member.Self.PeerAddr, func(addrs []string, _ error) { r.learn(addrs...) }) })
+	}
+	if d.need == needSnapshot {
+		if r.staged, err = d.openStaging(); err != nil {
+			return err
+		}
+	}
+	for {
+		done, err := r.round(ctx)
+		if err != nil {
+			return err
+		}
+		if done {
+			d.need = needNothing
+			return d.checkPeersFile()
+		}
+		select {
+		case <-time.After(retryHeartbeats * cfg.Member.Heartbeat):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// drawSuccessor chooses a new random identity to join under.
+func (r *remote) drawSuccessor() {
+	cfg := r.cfg.Member
+	_, _ = rand.Read(cfg.Self.Incarnation[:]) // never fails
+	cfg.Self.NodeID, cfg.Epoch, cfg.Boots = cfg.Self.Incarnation.NodeID(), 1, []string{rand.Text()}
+	r.successor = cfg
+	r.successorView.Store(member.JoiningView(cfg, r.clusterID))
+}
+
+// learn adds addresses at which members may be found.
+func (r *remote) learn(addrs ...string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, a := range addrs {
+		if a != "" && a != r.cfg.Member.Self.PeerAddr && !slices.Contains(r.addrs, a) {
+			r.addrs = append(r.addrs, a)
+		}
+	}
+	r.addrs = r.addrs[max(len(r.addrs)-maxAddrs, 0):]
+}
+
+// round asks each member once for what the disk needs, and reports whether the disk is repaired.
+func (r *remote) round(ctx context.Context) (done bool, err error) {
+	members, notes := r.findMembers(ctx)
+	if err := r.checkStillMember(ctx, members); err != nil {
+		return false, err
+	}
+	if r.disk.need == needSnapshot {
+		unable := 0
+		for _, addr := range members {
+			err := r.fetch(ctx, addr)
+			switch {
+			case err == nil:
+				return true, r.disk.replaceSnapshots(event.RepairFetched)
+			case errors.Is(err, snapshot.ErrStorage):
+				return false, err
+			case refusalCode(err) == wire.RefusedMalformed:
+				unable++
+			default:
+				notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
+			}
+		}
+		// Earlier releases send a snapshot only to a member that lacks entries. If only they
+		// respond, this node has to become a new member.
+		if unable == 0 || unable < len(members) {
+			r.report("damage_needs_snapshot", notes...)
+			return false, nil
+		}
+	}
+	for _, addr := range members {
+		joined, err := r.join(ctx, addr)
+		if err == nil {
+			s := r.successor
+			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
+			return true, r.disk.replaceIdentity(id, joined)
+		}
+		notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
+	}
+	r.report("damage_needs_quorum", notes...)
+	return false, nil
+}
+
+// report publishes the reason with the given code. The notes describe the latest responses.
+func (r *remote) report(code string, notes ...string) {
+	if len(notes) == 0 {
+		notes = []string{"no other member has connected yet"}
+	}
+	r.cfg.Report(diagnose.Reason(code,
+		"error", r.disk.Journal.Record().Repair.Damage.Err,
+		"progress", strings.Join(notes[max(len(notes)-maxNotes, 0):], "; "),
+		"cluster name", r.cfg.Member.Cluster))
+}
+
+// findMembers probes all addresses. It returns those at which a member of this node's cluster
+// responds, and a note about each of the others.
+func (r *remote) findMembers(ctx context.Context) (members, notes []string) {
+	r.mu.Lock()
+	addrs := slices.Clone(r.addrs)
+	r.mu.Unlock()
+	errs := make([]error, len(addrs))
+	var probes sync.WaitGroup
+	for i, addr := range addrs {
+		probes.Go(func() {
+			var resp wire.Response
+			if resp, errs[i] = call(ctx, r.asSuccessor, addr, wire.Request{Probe: &wire.Probe{}}); resp.Probe != nil {
+				r.learn(resp.Probe.Known...)
+			}
+		})
+	}
+	probes.Wait()
+	for i, err := range errs {
+		if refusalCode(err) == wire.RefusedRemoved {
+			r.drawSuccessor() // the cluster has added and removed the last one, and the response was lost
+		}
+		if own, ok := errors.AsType[*transport.OwnRefusal](err); ok {
+			notes = append(notes, addrs[i]+": "+own.Refusal.Reason)
+		} else if err != nil {
+			notes = append(notes, err.Error())
+		} else {
+			members = append(members, addrs[i])
+		}
+	}
+	return members, notes
+}
+
+func call(ctx context.Context, t *transport.Transport, addr string, req wire.Request) (wire.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, member.CallTimeout)
+	defer cancel()
+	resp, _, err := t.Call(ctx, addr, 0, req)
+	return resp, err
+}
+
+// refusalCode returns the code with which a peer has refused a connection, or "".
+func refusalCode(err error) wire.RefusalCode {
+	_, own := errors.AsType[*transport.OwnRefusal](err)
+	if refusal, ok := errors.AsType[*wire.Refusal](err); ok && !own {
+		return refusal.Code
+	}
+	return ""
+}
+
+// checkStillMember returns an error if the cluster would refuse this node even with an intact
+// disk. Damage must not bring back a member that an operator has removed, or a copied disk.
+func (r *remote) checkStillMember(ctx context.Context, members []string) error {
+	if r.disk.Identity.Incarnation.IsZero() {
+		return nil
+	}
+	for _, addr := range members {
+		_, err := call(ctx, r.asMember, addr, wire.Request{Probe: &wire.Probe{}})
+		switch refusalCode(err) {
+		case wire.RefusedRemoved:
+			return fmt.Errorf("%w: %w", member.ErrRemoved, err)
+		case wire.RefusedRolledBack:
+			return fmt.Errorf("%w: %w", member.ErrRolledBack, err)
+		case wire.RefusedOldGeneration:
+			r.disk.need = needIdentity // an operator has re-formed the cluster without this log
+		}
+	}
+	return nil
+}
+
+// fetch receives a snapshot from the member at addr. The snapshot must reach the start of the
+// log, so that no entry is missing between the two.
+func (r *remote) fetch(ctx context.Context, addr string) error {
+	conn, err := r.asMember.OpenFetch(ctx, addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return r.staged.Fetch(ctx, conn, r.disk.Log.FirstIndex()-1, func(_ snapshot.Meta, have, total int64) {
+		r.report("damage_needs_snapshot", fmt.Sprintf("%s has sent %s of %s", addr, event.Bytes(have), event.Bytes(total)))
+	})
+}
+
+// join asks the member at addr to add the new identity. It returns the response once that change
+// is committed.
+func (r *remote) join(ctx context.Context, addr string) (*wire.JoinReply, error) {
+	self := r.successor.Self
+	resp, err := call(ctx, r.asSuccessor, addr, wire.Request{Join: &wire.Join{Self: self, Cluster: r.successor.Cluster}})
+	switch j := resp.Join; {
+	case err != nil:
+		return nil, err
+	case resp.Nack != nil:
+		return nil, resp.Nack
+	case j != nil && j.Status != wire.JoinDone:
+		return nil, errors.New(j.Reason)
+	case j != nil && j.Membership != nil && j.Membership.ID == r.clusterID:
+		if _, ok := j.Membership.Member(self.NodeID); ok {
+			return j, nil
+		}
+	}
+	return nil, errors.New("its response does not list this node as a member")
+}

@@ -1,0 +1,200 @@
+// Package damage records the damage that was found in a data directory, and the progress of its
+// repair. The record lets the next start continue a repair, and shows when a disk keeps failing.
+package damage
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/storage/datadir"
+)
+
+var (
+	// ErrNeedsRepair means that a node has stopped because of damage, and that its next start
+	// begins the repair.
+	ErrNeedsRepair = errors.New("the node must be started again to repair its data")
+
+	// ErrRecurring means that damage was found too often to repair it again.
+	ErrRecurring = errors.New("the disk keeps damaging files")
+)
+
+const (
+	day = 24 * time.Hour
+	// reportTime is how long Why reports a finished repair.
+	reportTime = 10 * time.Minute
+	// keepTime is how long damaged files are kept after their repair.
+	keepTime = 7 * day
+)
+
+// limits lists how many repairs are made within a period. No period exceeds a day.
+var limits = []struct {
+	repairs int
+	within  time.Duration
+}{{5, 3 * time.Minute}, {20, day}}
+
+// Repair describes a repair that is not finished.
+type Repair struct {
+	Damage event.DamageFound  `json:"damage"`
+	Method event.RepairMethod `json:"method,omitempty"`
+
+	// DiscardMachine is set if the files of the state machine must not be opened again.
+	DiscardMachine bool `json:"discard_machine,omitempty"`
+	// LogIncomplete is set if the log opens, but lacks entries that the member has acknowledged.
+	LogIncomplete bool `json:"log_incomplete,omitempty"`
+	// OwnsAside is set once the files that the previous repair had set aside are deleted.
+	OwnsAside bool `json:"owns_aside,omitempty"`
+}
+
+// Record is the content of a [Journal].
+type Record struct {
+	Repair   Repair               `json:"repair,omitzero"`
+	Found    uint64               `json:"found,omitempty"`
+	Repaired uint64               `json:"repaired,omitempty"`
+	Times    []time.Time          `json:"times,omitempty"` // of the recent damage, oldest first
+	Last     event.DamageRepaired `json:"last,omitzero"`
+	LastTime time.Time            `json:"last_time,omitzero"`
+
+	// Segment is the number of a log segment that has existed. If the newest segment is lost,
+	// the remaining ones form a valid log, and only this number shows the loss.
+	Segment uint32 `json:"segment,omitempty"`
+}
+
+// Pending reports whether there is damage that is not repaired yet.
+func (r Record) Pending() bool { return r.Repair.Damage.Part != "" }
+
+// Count adds an occurrence of damage to the record.
+func (r *Record) Count() {
+	r.Found++
+	old := func(t time.Time) bool { return time.Since(t).Abs() > day }
+	r.Times = append(slices.DeleteFunc(slices.Clone(r.Times), old), time.Now())
+}
+
+// Journal stores the Record of a data directory. Its methods may be called concurrently.
+type Journal struct {
+	dir    *datadir.Dir
+	mu     sync.Mutex // held during Update
+	record atomic.Pointer[Record]
+}
+
+// Open loads the journal of dir. If the journal itself is damaged, Open starts a new one: damage
+// in other files is then found again.
+func Open(dir *datadir.Dir) (*Journal, error) {
+	var r Record
+	if _, err := dir.LoadRepairs(&r); err != nil && !errors.Is(err, datadir.ErrDamaged) {
+		return nil, err
+	}
+	j := &Journal{dir: dir}
+	j.record.Store(&r)
+	return j, nil
+}
+
+// Record returns the record as last saved. It never waits for the disk.
+func (j *Journal) Record() Record { return *j.record.Load() }
+
+// Update changes the record, which is durable on return.
+func (j *Journal) Update(change func(*Record)) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	r := j.Record()
+	change(&r)
+	if err := j.dir.SaveRepairs(r); err != nil {
+		return err
+	}
+	j.record.Store(&r)
+	return nil
+}
+
+// Found records damage in a part of the directory. If a repair is pending, the damage becomes part
+// of that repair and is not counted: one bad block may show in the state machine and in a snapshot.
+// Found returns [ErrRecurring] if the damage must not be repaired.
+func (j *Journal) Found(part datadir.Part, cause error) error {
+	err := j.Update(func(r *Record) {
+		if !r.Pending() {
+			r.Count()
+		}
+		r.Repair.Damage = event.DamageFound{Part: string(part), Err: cause.Error()}
+		r.Repair.DiscardMachine = r.Repair.DiscardMachine || part == datadir.PartMachine
+	})
+	return cmp.Or(err, j.CheckLimits())
+}
+
+// CheckLimits returns [ErrRecurring] if the pending repair exceeds a limit.
+func (j *Journal) CheckLimits() error {
+	r := j.Record()
+	for _, l := range limits {
+		if n := len(r.Times) - l.repairs - 1; r.Pending() && n >= 0 && time.Since(r.Times[n]).Abs() < l.within {
+			return fmt.Errorf("%w: more than %d times within %s, and now: %s; replace the disk, and start this node "+
+				"with an empty data directory and --join-only; to try this disk again, delete %s",
+				ErrRecurring, l.repairs, event.Span(l.within.Milliseconds()), r.Repair.Damage.Err, j.dir.RepairsPath())
+		}
+	}
+	return nil
+}
+
+// Repaired records that the pending repair is finished, and returns its event.
+func (j *Journal) Repaired() (e event.DamageRepaired, err error) {
+	err = j.Update(func(r *Record) {
+		found := r.Repair.Damage
+		e = event.DamageRepaired{Part: found.Part, Err: found.Err, Method: cmp.Or(r.Repair.Method, event.RepairRewritten)}
+		r.Repair, r.Last, r.LastTime = Repair{}, e, time.Now()
+		r.Repaired++
+	})
+	return e, err
+}
+
+// Abandon forgets a repair that is impossible, so that the next start judges the files anew. An
+// operator may have put them back by then.
+func (j *Journal) Abandon() error {
+	return j.Update(func(r *Record) {
+		r.Repair = Repair{OwnsAside: r.Repair.OwnsAside}
+		r.Times = r.Times[:max(len(r.Times)-1, 0)]
+	})
+}
+
+// SetAside moves parts of the directory out of the way for the pending repair. It first deletes
+// the files that an earlier, finished repair has set aside, so that they take bounded space.
+func (j *Journal) SetAside(parts ...datadir.Part) error {
+	if !j.Record().Repair.OwnsAside {
+		if err := j.dir.FS().RemoveAll(j.dir.AsidePath()); err != nil {
+			return err
+		}
+		if err := j.Update(func(r *Record) { r.Repair.OwnsAside = true }); err != nil {
+			return err
+		}
+	}
+	for _, p := range parts {
+		if err := j.dir.SetAside(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ExpireAside deletes the files that a finished repair has set aside, if they are old or the disk
+// is almost full.
+func (j *Journal) ExpireAside(diskLow bool) error {
+	r := j.Record()
+	if r.Repair != (Repair{}) || r.Repaired == 0 || !diskLow && time.Since(r.LastTime) < keepTime {
+		return nil
+	}
+	return j.dir.FS().RemoveAll(j.dir.AsidePath())
+}
+
+// Why returns a reason if a repair is pending or has finished lately.
+func (j *Journal) Why() []event.Reason {
+	r := j.Record()
+	switch age := time.Since(r.LastTime); {
+	case r.Pending():
+		return []event.Reason{diagnose.Reason("damage_repairing", "error", r.Repair.Damage.Err)}
+	case age >= 0 && age < reportTime:
+		return []event.Reason{diagnose.Reason("damage_repaired", "repair", r.Last.Text(), "time", age, "error", r.Last.Err)}
+	}
+	return nil
+}

@@ -1,0 +1,113 @@
+package datadir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// Part is a file or a subdirectory of a data directory.
+type Part string
+
+// The parts that hold the data of a member.
+const (
+	PartIdentity Part = identityFile
+	PartState    Part = stateFile
+	PartPeers    Part = peersFile
+	PartLog      Part = logDir
+	PartSnapshot Part = snapshotDir
+	PartMachine  Part = machineDir
+)
+
+// OpenWithoutIdentity locks a data directory for which [Open] has returned [ErrDamaged]. The
+// Identity of the result is zero. It fails unless the directory has an intact state file, which
+// shows that it belongs to muster.
+func OpenWithoutIdentity(path string, opt Options) (*Dir, error) {
+	fs := cmp.Or(opt.FS, fsys.OS)
+	path, err := resolve(fs, path)
+	if err != nil {
+		return nil, err
+	}
+	d := &Dir{fs: fs, path: path, room: opt.Room}
+	if err := d.Verify(PartState); err != nil {
+		return nil, err
+	}
+	if d.lock, err = acquireLock(fs, path); err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+// Verify reads the identity, state or peers file. It returns [ErrDamaged] if the file is damaged
+// or missing. The peers file may be missing: it is first written when a peer connects.
+func (d *Dir) Verify(p Part) error {
+	file := filepath.Join(d.path, string(p))
+	b, err := readAll(d.fs, file)
+	switch {
+	case errors.Is(err, os.ErrNotExist) && p == PartPeers:
+		return nil
+	case errors.Is(err, os.ErrNotExist):
+		return damaged(file, "the file is missing")
+	case err != nil:
+		return err
+	}
+	return decode(file, b, &struct{}{})
+}
+
+// SaveIdentity durably replaces the identity file. The result of [Dir.Identity] does not change.
+func (d *Dir) SaveIdentity(id Identity) error {
+	return d.saveDocument(identityFile, d.room, record{
+		Incarnation: id.Incarnation,
+		Name:        id.Name,
+		Epoch:       id.Epoch,
+		Boots:       id.Boots,
+		Created:     time.Now().UTC().Format(time.RFC3339),
+	})
+}
+
+// LoadRepairs is like LoadState, for the value that SaveRepairs stored.
+func (d *Dir) LoadRepairs(v any) (bool, error) { return d.loadDocument(repairsFile, v) }
+
+// SaveRepairs is like SaveState, but writes the file that records damage and repairs.
+func (d *Dir) SaveRepairs(v any) error { return d.saveDocument(repairsFile, d.room, v) }
+
+// RepairsPath returns the path of the file that SaveRepairs writes.
+func (d *Dir) RepairsPath() string { return filepath.Join(d.path, repairsFile) }
+
+// AsidePath returns the directory into which SetAside moves damaged parts.
+func (d *Dir) AsidePath() string { return filepath.Join(d.path, asideDir) }
+
+// StagingPath returns the directory in which a replacement for all snapshots is prepared.
+func (d *Dir) StagingPath() string { return filepath.Join(d.path, stagingDir) }
+
+// SetAside durably moves a part into AsidePath, if the part exists. If AsidePath already has
+// that part, the earlier one is kept, because the later one stems from an interrupted repair.
+func (d *Dir) SetAside(p Part) error {
+	from, to := filepath.Join(d.path, string(p)), filepath.Join(d.AsidePath(), string(p))
+	trash := filepath.Join(d.AsidePath(), "trash") // a rename removes a whole directory atomically
+	if _, err := d.fs.Stat(from); errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if _, err := d.fs.Stat(to); !errors.Is(err, os.ErrNotExist) {
+		to = trash
+	}
+	for _, step := range []func() error{
+		func() error { return d.fs.MkdirAll(d.AsidePath(), 0o700) },
+		func() error { return d.fs.RemoveAll(trash) },
+		func() error { return fsys.SyncDir(d.fs, d.path) },
+		func() error { return d.fs.Rename(from, to) },
+		func() error { return fsys.SyncDir(d.fs, d.AsidePath()) },
+		func() error { return fsys.SyncDir(d.fs, d.path) },
+		func() error { return d.fs.RemoveAll(trash) },
+	} {
+		if err := step(); err != nil {
+			return fmt.Errorf("%w: set %s aside: %w", ErrFailed, p, err)
+		}
+	}
+	return nil
+}

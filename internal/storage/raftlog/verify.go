@@ -1,0 +1,93 @@
+package raftlog
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// Verify reads all records from the files, and returns a *[CorruptError] if one is damaged or
+// missing. After reading n bytes it calls pace(n), which may sleep, or end Verify with an error.
+// Any goroutine may call Verify.
+func (l *Log) Verify(pace func(n int) error) error {
+	for _, seg := range l.liveSegments() {
+		// A compaction may have deleted the segment meanwhile.
+		if err := l.verifySegment(seg, pace); err != nil && slices.Contains(l.liveSegments(), seg) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *Log) liveSegments() []*segment {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return slices.Clone(l.segments)
+}
+
+// verifySegment opens the file again by its name, as the next Open of the log would.
+func (l *Log) verifySegment(live *segment, pace func(n int) error) error {
+	end := live.end.Load()
+	seg, err := l.openSegment(live.number)
+	if diskio.IsLost(err) {
+		return live.corrupt(0, "%v", err)
+	}
+	if err != nil {
+		return err
+	}
+	defer seg.release()
+	if _, err := readFirstRecord(seg); err != nil {
+		return err
+	}
+	s := scanner{seg: seg, limit: min(end, seg.size.Load()), off: fileHeader}
+	for s.off < end {
+		_, payload, ok, err := s.next()
+		if err != nil {
+			return err
+		}
+		if !ok {
+			return seg.corrupt(s.off, "the record is damaged or missing")
+		}
+		if err := pace(recordHead + len(payload)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Rotate starts a new segment, which begins with the hard state. When the log is compacted
+// beyond its present last index, all present segments are deleted. Only the goroutine that
+// appends may call Rotate.
+func (l *Log) Rotate() error {
+	if err := l.failure(); err != nil {
+		return err
+	}
+	return l.rotate()
+}
+
+// Torn reports whether the newest segment that Open found ended in something other than zeros.
+// A crash during a write leaves such an end, and so does damage to the last records.
+func (l *Log) Torn() bool { return l.torn }
+
+// torn reports whether the zeros after the last valid record are missing.
+func (s *scanner) torn() bool {
+	if s.limit-s.off < recordHead {
+		return true
+	}
+	rest, err := s.bytes(s.off, int(min(s.limit-s.off, aheadBytes)))
+	return err != nil || !bytes.Equal(rest, zeros[:len(rest)])
+}
+
+// NewestSegment returns the number of the newest segment in dir, or 0 if there is none. The
+// number never decreases, unless a file is lost.
+func NewestSegment(fs fsys.FS, dir string) (newest uint32, err error) {
+	names, err := fs.List(dir)
+	for _, name := range names {
+		if n, ok := parseSegmentName(name); ok {
+			newest = max(newest, n)
+		}
+	}
+	return newest, err
+}

@@ -1,0 +1,117 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+)
+
+// Pace is called before n bytes are read for a verification. It may sleep, and it ends the
+// verification by returning an error.
+type Pace = func(n int) error
+
+// FullSpeed is a [Pace] that never waits.
+func FullSpeed(int) error { return nil }
+
+// Until returns a [Pace] that never waits, and that ends the verification when ctx ends.
+func Until(ctx context.Context) Pace { return func(int) error { return ctx.Err() } }
+
+// Check verifies the files that a state machine has written to dir, by the state machine's own
+// checksums. It finds damage that is older than the manifest, and then returns [ErrDamaged].
+// Only the content of the listed files has to be read.
+type Check func(dir string, index uint64, files []string, pace Pace) error
+
+// checkFiles calls the store's Check, if it has one.
+func (s *Store) checkFiles(dir string, index uint64, files []File, pace Pace) error {
+	if s.check == nil {
+		return nil
+	}
+	names := make([]string, len(files))
+	for i, f := range files {
+		names[i] = f.Path
+	}
+	return s.check(dir, index, names, pace)
+}
+
+// Verify reads the manifest and all files of a snapshot. If they are damaged, it returns
+// [ErrDamaged], and so does [Snapshot.Damage] from then on. A snapshot that is deleted meanwhile
+// counts as damaged.
+func (s *Store) Verify(snap *Snapshot, pace Pace) error {
+	if err := snap.Damage(); err != nil {
+		return err
+	}
+	_, err := openSnapshot(s.disk.fs, snap.dir)
+	if err == nil {
+		err = snap.verifyFiles(pace)
+	}
+	if err != nil {
+		return snap.noteDamage(err)
+	}
+	return s.CheckOnce(snap, pace)
+}
+
+// CheckOnce applies the store's [Check] to a snapshot, unless the snapshot has passed it since
+// the store was opened. After that, the checksums in the manifest reveal all damage.
+func (s *Store) CheckOnce(snap *Snapshot, pace Pace) error {
+	if err := snap.Damage(); err != nil || snap.checked.Load() {
+		return err
+	}
+	if err := s.checkFiles(snap.Dir(), snap.Index, snap.Files, pace); err != nil {
+		return snap.noteDamage(err)
+	}
+	snap.checked.Store(true)
+	return nil
+}
+
+// Verify reads all files and compares them with the manifest. If a file has
+// changed, the error wraps [ErrDamaged].
+func (s *Snapshot) Verify() error { return s.verifyFiles(FullSpeed) }
+
+func (s *Snapshot) verifyFiles(pace Pace) error {
+	for _, f := range s.Files {
+		if err := pace(int(min(f.Size, 1<<30))); err != nil {
+			return err
+		}
+		name := filepath.Join(s.Dir(), f.Path)
+		size, sum, err := s.disk.checksum(name, f.Size+1, false)
+		if err != nil {
+			return readError(err)
+		}
+		if size != f.Size || sum.Sum32() != f.CRC32C {
+			return changed(name, f, size, sum.Sum32())
+		}
+	}
+	return nil
+}
+
+// verifySizes returns ErrDamaged unless each file has the size that the manifest states.
+func (s *Snapshot) verifySizes() error {
+	for _, f := range s.Files {
+		name := filepath.Join(s.Dir(), f.Path)
+		info, err := s.disk.fs.Stat(name)
+		if err != nil {
+			return readError(storageError(err))
+		}
+		if info.Size() != f.Size {
+			return fmt.Errorf("%w: %s ends at byte %d, the manifest says %d", ErrDamaged, name, info.Size(), f.Size)
+		}
+	}
+	return nil
+}
+
+// Damage returns the damage that was found in the snapshot, or nil. It reads nothing.
+func (s *Snapshot) Damage() error {
+	if err := s.damage.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// noteDamage remembers err if it is an ErrDamaged, and returns it.
+func (s *Snapshot) noteDamage(err error) error {
+	if errors.Is(err, ErrDamaged) {
+		s.damage.CompareAndSwap(nil, &err)
+	}
+	return err
+}

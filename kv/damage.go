@@ -1,0 +1,85 @@
+package kv
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// IsDamage reports whether an operation of a store failed because a file is damaged or
+// missing. A read that failed in this way can be repeated at another member.
+func IsDamage(err error) bool {
+	return errors.Is(err, statemachine.ErrDamaged) || pebble.IsCorruptionError(err)
+}
+
+// Damaged implements [statemachine.Verifier].
+func (s *Store) Damaged() <-chan error { return s.damaged }
+
+// damageIn returns a [statemachine.ErrDamaged] for the given file or directory. It keeps the
+// first line of cause: Pebble's errors have a line for each affected table.
+func damageIn(path string, cause error) error {
+	line, _, _ := strings.Cut(cause.Error(), "\n")
+	return fmt.Errorf("%w: %s: %s", statemachine.ErrDamaged, path, line)
+}
+
+// readError classifies an error from reading the engine's files at path. Pebble marks only
+// some of the errors that damage causes. So every error counts as damage, unless the operating
+// system has refused the read for another reason, such as missing permissions.
+func readError(path string, err error) error {
+	_, system := errors.AsType[syscall.Errno](err)
+	if err == nil || errors.Is(err, statemachine.ErrDamaged) || system && !diskio.IsLost(err) {
+		return err
+	}
+	return damageIn(path, err)
+}
+
+// engineError is like readError, for an operation that also writes. An I/O error is not taken
+// for damage there, because a write may have caused it.
+func engineError(path string, err error) error {
+	if _, system := errors.AsType[syscall.Errno](err); system && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return readError(path, err)
+}
+
+// dataCorruption is called when a read or a compaction meets a damaged or missing table.
+// Without this handler, Pebble would end the process.
+func (s *Store) dataCorruption(info pebble.DataCorruptionInfo) {
+	s.fail(damageIn(info.Path, info.Details))
+}
+
+// Open implements vfs.FS.
+func (fs engineFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fs.FS.Open(name, opts...)
+	if err != nil || !strings.HasSuffix(name, tableSuffix) {
+		return f, err
+	}
+	return tableFile{File: f, s: fs.s, name: name}, nil
+}
+
+// tableFile is a table that the engine reads. It reports a truncated file and an unreadable
+// block as damage, which Pebble doesn't.
+type tableFile struct {
+	vfs.File
+	s    *Store
+	name string
+}
+
+// ReadAt implements vfs.File.
+func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(b, off)
+	if n < len(b) && (err == io.EOF || diskio.IsLost(err)) {
+		err = damageIn(f.name, fmt.Errorf("read at byte %d: %w", off+int64(n), err))
+		f.s.fail(err)
+	}
+	return n, err
+}

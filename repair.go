@@ -1,0 +1,89 @@
+package muster
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/repair"
+	"github.com/musterhq/muster/internal/storage/damage"
+)
+
+// Repairs returns how often damage was found in this node's data directory, and how often it was
+// repaired. Both numbers are kept across restarts. Repairs never blocks.
+func (n *Node) Repairs() (found, repaired uint64) {
+	r := n.run.journal.Record()
+	return r.Found, r.Repaired
+}
+
+// running holds the runtime of a [Node]. If the data directory can be repaired only with the help
+// of other members, an idle runtime runs first, and the member's runtime replaces it.
+type running struct {
+	first   *node.Node
+	second  atomic.Pointer[node.Node] // set before first ends, or never
+	done    <-chan struct{}
+	journal *damage.Journal
+}
+
+// node returns the current runtime.
+func (n *Node) node() *node.Node {
+	if second := n.run.second.Load(); second != nil {
+		return second
+	}
+	return n.run.first
+}
+
+// startRepair returns a node that repairs its disk with the help of other members, and then runs
+// as a member.
+func (s *starting) startRepair(nc node.Config) *Node {
+	if next := nc.OnEvent; next != nil { // both runtimes deliver events for a moment
+		var mu sync.Mutex
+		nc.OnEvent = func(e event.Event) {
+			mu.Lock()
+			defer mu.Unlock()
+			next(e)
+		}
+	}
+	done := make(chan struct{})
+	n := &Node{run: &running{done: done, journal: nc.Journal}, addr: nc.Self.PeerAddr}
+	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
+		second, err := s.repairAndStart(ctx, nc, report)
+		if err != nil {
+			s.undo()
+		}
+		n.run.second.Store(second)
+		return err
+	})
+	go func() {
+		<-n.run.first.Done()
+		<-n.node().Done()
+		close(done)
+	}()
+	return n
+}
+
+func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report func(event.Reason)) (*node.Node, error) {
+	listeners := append([]net.Listener{nc.Listener}, nc.More...)
+	listen := addrs(s.cfg.PeerListen)
+	for i, l := range listeners {
+		listen[i] = withPortOf(listen[i], l)
+	}
+	err := s.disk.FromPeers(ctx, repair.Peers{
+		Member:    nc.Config,
+		Network:   nc.Network,
+		Listeners: listeners,
+		Discovery: nc.Discovery,
+		Report:    report,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if nc.Listener, nc.More, err = s.listen(listen); err != nil {
+		return nil, err
+	}
+	s.setDisk(&nc)
+	return node.Start(nc)
+}

@@ -1,0 +1,235 @@
+package process
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+const (
+	noScrub      = "--scrub-interval=-1s"
+	randomValues = 20
+)
+
+// putRandomValues writes values that don't compress, and that fill several blocks of a table.
+func putRandomValues(t *testing.T, m *member) {
+	c, random, value := dial(t, m), rand.NewChaCha8([32]byte{}), make([]byte, 16<<10)
+	for i := range randomValues {
+		random.Read(value)
+		put(t, c, fmt.Sprint("random/", i), string(value))
+	}
+}
+
+// scanRandomValues checks that each member has all values, and has printed no stack trace.
+func scanRandomValues(t *testing.T, ms ...*member) {
+	t.Helper()
+	for _, m := range ms {
+		c := dial(t, m)
+		retryUnavailable(t, "scan "+m.name, func(ctx context.Context) error {
+			resp, err := c.Get(ctx, "random/", clientv3.WithPrefix())
+			if err == nil && len(resp.Kvs) != randomValues {
+				t.Fatalf("%s has %d keys", m.name, len(resp.Kvs))
+			}
+			return err
+		})
+		if strings.Contains(m.Output(), ".go:") {
+			t.Errorf("%s has printed a stack trace", m.name)
+		}
+	}
+}
+
+// overwrite overwrites 8 bytes in the middle of the largest file that matches.
+func (m *member) overwrite(pattern string) {
+	m.t.Helper()
+	files, _ := filepath.Glob(filepath.Join(m.dir, pattern))
+	largest, size := "", 0
+	for _, file := range files {
+		b, _ := os.ReadFile(file)
+		if n := len(bytes.TrimRight(b, "\x00")); n > size {
+			largest, size = file, n
+		}
+	}
+	f, err := os.OpenFile(largest, os.O_WRONLY, 0)
+	if err != nil {
+		m.t.Fatalf("%s: %v", pattern, err)
+	}
+	defer f.Close()
+	if _, err := f.WriteAt([]byte("damaged!"), int64(size/2)); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// repaired waits until the member's metrics count n repairs.
+func (m *member) repaired(n int) {
+	m.t.Helper()
+	eventually(m.t, fmt.Sprintf("%s has made %d repairs", m.name, n), func() bool {
+		if err := m.Alive(); err != nil {
+			m.t.Fatal(err)
+		}
+		resp, err := (&http.Client{Timeout: attempt}).Get("http://" + m.client + "/metrics")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		b, _ := io.ReadAll(resp.Body)
+		return bytes.Contains(b, fmt.Appendf(nil, "muster_damage_found_total %d\n", n)) &&
+			bytes.Contains(b, fmt.Appendf(nil, "muster_damage_repaired_total %d\n", n))
+	})
+}
+
+// withTables starts the members and gives each a table, which a stop writes.
+func withTables(t *testing.T, ms []*member, flags ...string) {
+	for _, m := range ms {
+		m.start(flags...)
+	}
+	ready(t, ms...)
+	putRandomValues(t, ms[0])
+	scanRandomValues(t, ms...)
+	for _, m := range ms {
+		m.term()
+		m.start(flags...)
+		ready(t, ms...)
+	}
+}
+
+func TestDamagedLeaderAndReplacedMember(t *testing.T) {
+	t.Parallel()
+	ms := founders(t, 3)
+	withTables(t, ms, noScrub)
+	damaged := leader(t, ms)
+	replaced := follower(ms, damaged)
+	damaged.overwrite("machine/db-*/*.sst")
+	replaced.Kill()
+	replaced.wipe()
+	replaced.start()
+	ready(t, replaced)
+	scanRandomValues(t, ms...)
+	damaged.repaired(1)
+	replaced.repaired(0)
+	if out, _ := muster(t, "why", "--endpoint", damaged.client); !strings.Contains(out, "damage_repaired") {
+		t.Errorf("muster why: %s", out)
+	}
+	var events []struct{ Kind string }
+	if err := damaged.get("/v1/events", &events); !strings.Contains(fmt.Sprint(events), "damage_found") {
+		t.Errorf("events: %v, %v", events, err)
+	}
+}
+
+// A released leader sends its damaged table, and released members send no snapshot on request.
+func TestDamageBesideReleasedMembers(t *testing.T) {
+	t.Parallel()
+	ms := founders(t, 3)
+	for _, m := range ms {
+		m.binary = testproc.LastRelease.Muster(t)
+	}
+	withTables(t, ms)
+	damaged := leader(t, ms)
+	damaged.overwrite("machine/db-*/*.sst")
+	m := newMember(t, "n4", "--join-only", "--seeds", damaged.peer, "--scrub-interval=100ms")
+	m.start()
+	id := ready(t, m)
+	scanRandomValues(t, m)
+	m.repaired(0)
+
+	m.overwrite("machine/db-*/*.sst") // and so the snapshot, by its hard link
+	m.repaired(1)
+	scanRandomValues(t, m)
+	if ready(t, m) != id || !strings.Contains(m.why(), "new identity") {
+		t.Errorf("after the repair: %s", m.why())
+	}
+}
+
+// The founder's flags and its snapshot name no other member.
+func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
+	t.Parallel()
+	m := newMember(t, "n1", "--single")
+	m.start()
+	ms := []*member{m}
+	for _, name := range []string{"n2", "n3"} {
+		ms = append(ms, newMember(t, name, "--join-only", "--seeds", m.peer))
+		ms[len(ms)-1].start()
+	}
+	id := ready(t, ms...)
+	voters(t, m, 3)
+	putRandomValues(t, m)
+	scanRandomValues(t, ms...)
+	m.Kill()
+	ms[1].Kill()
+	m.overwrite("log/*.log")
+	m.start()
+	eventually(t, "n1 waits for a quorum", func() bool {
+		out, _ := muster(t, "why", "--endpoint", m.client)
+		return strings.Contains(out, "damage_needs_quorum")
+	})
+	if code := m.term(); code != 0 {
+		t.Errorf("exit code %d after SIGTERM", code)
+	}
+	m.start()
+	ms[1].start()
+	m.repaired(1)
+	if ready(t, ms...) != id {
+		t.Error("n1 is in another cluster")
+	}
+	scanRandomValues(t, ms...)
+}
+
+// After a crash, a log without its end looks like an interrupted write. Only the leader knows better.
+func TestTruncatedLogAfterKill(t *testing.T) {
+	t.Parallel()
+	ms := formed(t)
+	putRandomValues(t, ms[0])
+	scanRandomValues(t, ms...)
+	m := follower(ms, leader(t, ms))
+	m.Kill()
+	if err := os.Truncate(filepath.Join(m.dir, "log", "00000001.log"), 100<<10); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	scanRandomValues(t, ms...)
+}
+
+func TestDiskThatKeepsFailing(t *testing.T) {
+	t.Parallel()
+	m := newMember(t, "n1", "--single", noScrub)
+	withTables(t, []*member{m})
+	backup := filepath.Join(t.TempDir(), "backup")
+	for n := 1; ; n++ {
+		m.overwrite("machine/db-*/*.sst")
+		if out, code := muster(t, "snapshot", "save", backup, "--endpoint", m.client); code == 0 {
+			t.Fatalf("a backup of damaged data was saved: %s", out)
+		}
+		if n == 6 {
+			break
+		}
+		m.repaired(n)
+		scanRandomValues(t, m)
+		m.term()
+		m.start()
+		ready(t, m)
+	}
+	if code := m.exit(); code != exitData {
+		t.Fatalf("exit code %d, want %d", code, exitData)
+	}
+	if aside, _ := filepath.Glob(filepath.Join(m.dir, "damaged", "*", "db-*")); len(aside) != 1 {
+		t.Errorf("set aside: %q, want one database", aside)
+	}
+	record := filepath.Join(m.dir, "repairs")
+	refused(t, m, exitData, "keeps damaging", record)
+	if err := os.Remove(record); err != nil {
+		t.Fatal(err)
+	}
+	m.start()
+	scanRandomValues(t, m) // this read finds the damage again
+	m.repaired(1)
+}
