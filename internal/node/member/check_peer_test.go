@@ -32,7 +32,7 @@ func view() *View {
 		v.Membership.Members = append(v.Membership.Members, someone(name, 0).Self.Member(cluster.Voter))
 	}
 	v.Membership.Removed = []cluster.Tombstone{{ID: someone("n9", 0).Self.NodeID, Name: "n9", Index: 3}}
-	v.known = runsByID{someone("n2", 0).Self.NodeID: {run: wire.Run{Epoch: 5, Boot: "five"}, protocol: wire.MaxProtocol}}
+	v.known = runsByID{someone("n2", 0).Self.NodeID: {run: wire.Run{Epoch: 5, Boot: "five"}}}
 	return v
 }
 

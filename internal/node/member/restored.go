@@ -60,12 +60,15 @@ func (m *Member) loadRestored() error {
 }
 
 // recognizeEarlierRestore sets State.Restored if an earlier release has restored the
-// directory and the node has not run since. Only such a founder has data before its first
+// directory and the node has not run since. No other sole founder has data before its first
 // election.
 func (m *Member) recognizeEarlierRestore() (err error) {
-	s, snap := &m.state, m.disk.Snapshots.Newest()
-	if s.Backup != "" || !s.Founded || s.Reform != nil || snap == nil || snap.Index == GenesisIndex ||
-		snap.Term != GenesisTerm || m.disk.Log.HardState().GetTerm() != GenesisTerm {
+	s := &m.state
+	if s.Backup != "" || !s.Founded || s.Reform != nil || m.disk.Log.HardState().GetTerm() != GenesisTerm {
+		return nil
+	}
+	snap := m.disk.Snapshots.Newest()
+	if snap == nil || snap.Index == GenesisIndex || snap.Term != GenesisTerm || len(snap.Membership.Members) != 1 {
 		return nil
 	}
 	s.Restored = &Restored{Genesis: s.Genesis}
