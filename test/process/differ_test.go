@@ -46,7 +46,7 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 	}
 	put(t, dial(t, ms[0]), "a", "2")
 	bad.discardData()
-	bad.start()
+	bad.start("--join-only")
 	for _, m := range ms {
 		exportsMetric(t, m, "muster_data_differs 0")
 	}

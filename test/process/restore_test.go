@@ -259,7 +259,7 @@ func TestForceNewOnTwoMembers(t *testing.T) {
 	says(t, "conflict_reformed_twice", ms[0])
 	refusesWrites(t, ms[1], "conflict_reformed_twice")
 	ms[1].discardData()
-	ms[1].start()
+	ms[1].start("--join-only")
 	serveOneHistory(t, "monday", ms[:2]...)
 	eventually(t, "the conflict ends", func() bool { return !strings.Contains(ms[0].why(), "conflict_reformed_twice") })
 }

@@ -1,6 +1,7 @@
 package hashcheck
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -44,6 +45,8 @@ type Monitor struct {
 		HashState(ctx context.Context) (sum uint32, index uint64, err error)
 	}
 	Log *slog.Logger
+
+	hashTime time.Duration // of the previous comparison; used by Run only
 
 	mu          sync.Mutex
 	next        time.Time // before this time, this member doesn't compare
@@ -100,7 +103,9 @@ func (m *Monitor) compare(ctx context.Context) {
 	if r.Keys, err = confirmed(ctx, c.compare); err == nil {
 		r.State, err = confirmed(ctx, m.compareState)
 	}
-	r.Pause = min(max(pauseFactor*c.hashTime, minPause), maxPause)
+	// The shorter of two durations counts, so that one stall doesn't suspend the comparisons.
+	took := min(c.hashTime, cmp.Or(m.hashTime, c.hashTime))
+	m.hashTime, r.Pause = c.hashTime, min(max(pauseFactor*took, minPause), maxPause)
 	m.record(r, r.Pause)
 	if err != nil {
 		m.Log.Debug("the members' data could not be compared", "err", err)
@@ -224,7 +229,8 @@ func (m *Monitor) reasons(st *cluster.Status) (out []event.Reason) {
 		}
 	}
 	if len(out) == 0 && len(undecided) > 1 {
-		out = append(out, diagnose.Reason("data_differs:unknown", "members", diagnose.Names(undecided)))
+		out = append(out, diagnose.Reason("data_differs:unknown",
+			"members", diagnose.Names(undecided), "cluster name", st.Cluster))
 	}
 	return out
 }

@@ -154,6 +154,15 @@ func TestDifferenceEndsOnlyByComparison(t *testing.T) {
 	})
 }
 
+func TestReturningMemberShowsWhichDiffers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := startMonitors(t, condition{down: true}, condition{}, condition{keys: 1})
+		wantReported(t, all, 0)
+		all[0].set(condition{})
+		wantReported(t, all, 3)
+	})
+}
+
 // The cost depends neither on the size of the store nor on the number of members.
 func TestMonitorCost(t *testing.T) {
 	for _, hashTime := range []time.Duration{100 * time.Millisecond, 3 * time.Second} {
