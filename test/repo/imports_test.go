@@ -61,8 +61,8 @@ var allowed = []struct {
 	{1, "server/internal/middleware", "server/internal/gateway"},
 	{4, "server/internal/compaction", "cluster statemachine kv"},
 	{4, "server/internal/console", "cluster kv"},
-	{4, "server/internal/hashcheck", "cluster kv"},
-	{4, "server/internal/metrics", "cluster event kv server/internal/listener internal/network/certs internal/storage/fsys"},
+	{4, "server/internal/hashcheck", "cluster event kv internal/diagnose"},
+	{4, "server/internal/metrics", "cluster event internal/diagnose kv server/internal/listener internal/network/certs internal/storage/fsys"},
 
 	{3, "discovery/spec", "discovery discovery/internal/look discovery/dns discovery/file discovery/multicast"},
 	{4, "internal/core/replica", "cluster event internal/network/wire internal/core/formation internal/core/membership internal/diagnose"},

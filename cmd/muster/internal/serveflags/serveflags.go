@@ -203,6 +203,7 @@ func (f *Flags) registerTiming(set *pflag.FlagSet) {
 	set.DurationVar(&f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond, "log requests that take longer than this, at most one per second; a negative value logs none")
 	set.DurationVar(&f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute, "how often to send progress notifications to watches that ask for them")
 	set.DurationVar(&f.server.CorruptCheck.Every, "corrupt-check-time", 0, "how often the leader compares the members' data; it raises the alarm CORRUPT for a member that differs (default: never)")
+	set.BoolVar(&f.server.NoDataComparison, "no-data-comparison", false, "don't start the background comparisons that report members whose data differs")
 	set.BoolVar(&f.server.CorruptCheck.AtStart, "initial-corrupt-check", false, "compare this member's data with the others' after the start")
 }
 
