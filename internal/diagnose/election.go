@@ -18,6 +18,10 @@ const stuckElection = 10_000
 
 // whyNoLeader returns the reasons why there is no leader, as far as this node knows.
 func whyNoLeader(s *State) []event.Reason {
+	twice := func(r event.Reason) bool { return r.Code == "conflict_reformed_twice" }
+	if len(s.Membership.Members) == 1 && slices.ContainsFunc(s.Core, twice) {
+		return nil // this member holds no election, and that reason says why
+	}
 	self, known := s.Membership.Member(s.Status.Self.ID)
 	if !known || s.Status.Applied == 0 {
 		return []event.Reason{Reason("waiting_for_leader", "addr", s.Status.Self.PeerAddr)}

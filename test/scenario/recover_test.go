@@ -3,6 +3,7 @@ package scenario_test
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/mustertest"
@@ -110,9 +111,9 @@ func TestForceNewByMistake(t *testing.T) {
 	})
 }
 
-// TestForceNewTwice re-forms the cluster with two different members. The two
-// new clusters remain separate, neither stops the other, and both report the
-// conflict.
+// TestForceNewTwice re-forms the cluster with two different members. If they can
+// reach each other, neither serves. If they can't, they become two clusters that remain
+// separate: neither stops the other, and both report the conflict when they meet.
 func TestForceNewTwice(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -125,7 +126,21 @@ func TestForceNewTwice(t *testing.T) {
 			}
 		}
 		c.Start("n1", "n2")
+		time.Sleep(time.Minute)
 		for _, name := range []string{"n1", "n2"} {
+			if m := c.Member(name); m.Status().Leader != 0 || !why(m, "conflict_reformed_twice", "does not serve") {
+				t.Fatalf("%s has the leader %s, and reports %v", name, m.Status().Leader, m.Why())
+			}
+		}
+		c.Crash("n1", "n2")
+		for _, name := range []string{"n1", "n2"} {
+			c.Start(name)
+			c.Ready(ctx)
+			c.Crash(name)
+		}
+		c.Start("n1", "n2")
+		for _, name := range []string{"n1", "n2"} {
+			c.Until(ctx, name+" reports the conflict", func() bool { return why(c.Member(name), "conflict_reformed_twice") })
 			c.Until(ctx, name+" leads alone", func() bool { s := c.Member(name).Status(); return s.Leader == s.Self.ID })
 			c.Until(ctx, name+" says that there are two", func() bool { return why(c.Member(name), "peer_refused", "twice") })
 			if s := c.Member(name).Status(); len(s.Members) != 1 {

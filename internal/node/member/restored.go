@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -109,15 +107,11 @@ func (m *Member) finishRestore() error {
 
 // recordFounders makes the founders the voters of the restored snapshot.
 func (m *Member) recordFounders() error {
-	g, err := wire.DecodeGenesis(m.state.Genesis)
+	meta, err := genesisMeta(&m.state)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrCorrupt, err)
+		return err
 	}
-	conf := &raftpb.ConfState{}
-	for _, f := range g.Founders {
-		conf.Voters = append(conf.Voters, uint64(f.NodeID))
-	}
-	return m.disk.Snapshots.SetMembers(m.disk.Snapshots.Newest(), conf, g.Membership(m.state.ClusterID))
+	return m.disk.Snapshots.SetMembers(m.disk.Snapshots.Newest(), meta.ConfState, meta.Membership)
 }
 
 // dropRestored empties the log and deletes the restored snapshot, so that the node starts like

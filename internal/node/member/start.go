@@ -122,21 +122,30 @@ func (m *Member) writeGenesis() error {
 
 // WriteGenesisSnapshot writes the first snapshot of the cluster that a node has founded.
 func WriteGenesisSnapshot(store *snapshot.Store, state *State) error {
-	g, err := wire.DecodeGenesis(state.Genesis)
+	meta, err := genesisMeta(state)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrCorrupt, err)
-	}
-	conf := &raftpb.ConfState{}
-	for _, f := range g.Founders {
-		conf.Voters = append(conf.Voters, uint64(f.NodeID))
+		return err
 	}
 	draft, err := store.Draft()
 	if err != nil {
 		return err
 	}
-	meta := snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: g.Membership(state.ClusterID)}
 	_, err = draft.Commit(meta)
 	return err
+}
+
+// genesisMeta describes the first snapshot of the cluster that a node has founded.
+func genesisMeta(state *State) (snapshot.Meta, error) {
+	g, err := wire.DecodeGenesis(state.Genesis)
+	if err != nil {
+		return snapshot.Meta{}, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
+	conf := &raftpb.ConfState{}
+	for _, f := range g.Founders {
+		conf.Voters = append(conf.Voters, uint64(f.NodeID))
+	}
+	members := g.Membership(state.ClusterID)
+	return snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: members}, nil
 }
 
 // bootBits is the number of low bits of a request number that hold a counter, which is

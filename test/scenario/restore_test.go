@@ -1,0 +1,60 @@
+package scenario_test
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/mustertest"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// restoreJournal replaces a node's directory by a backup that holds one command.
+func restoreJournal(t *testing.T, c *mustertest.Cluster, name, command string) {
+	t.Helper()
+	if err := os.RemoveAll(c.Dir(name)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := muster.Restore(c.Dir(name), muster.RestoreOptions{Name: name}, func(dir string) (uint64, error) {
+		j := &mustertest.Journal{}
+		if _, err := j.Open(t.TempDir()); err != nil {
+			return 0, err
+		}
+		defer j.Close()
+		if _, err := j.Apply(5, []statemachine.Entry{{Index: 5, Command: []byte(command)}}); err != nil {
+			return 0, err
+		}
+		return 5, j.Checkpoint(dir)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Without RestoreOptions.Source, the library compares backups by their files.
+func TestRestoreOnEveryNode(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := mustertest.New(t, mustertest.Options{})
+		for _, node := range [][2]string{{"n1", "monday"}, {"n2", "monday"}, {"n3", "tuesday"}} {
+			restoreJournal(t, c, node[0], node[1])
+			c.Start(node[0])
+			time.Sleep(time.Minute)
+		}
+		for _, name := range []string{"n1", "n2", "n3"} {
+			if m := c.Member(name); !why(m, "conflict_snapshots_differ") {
+				t.Fatalf("%s reports %v", name, m.Why())
+			}
+		}
+		c.Crash("n3")
+		restoreJournal(t, c, "n3", "monday")
+		c.Start("n3")
+		c.Ready(t.Context())
+		if got := voters(c.Member("n3")); len(got) != 3 {
+			t.Errorf("the voters are %v, want all three", got)
+		}
+		propose(t, c.Member("n3"), "after")
+		c.Agree(t.Context())
+		checkAppliedOnce(t, c, "monday", "after")
+	})
+}
