@@ -284,9 +284,12 @@ func leaderNotHeard(t *testing.T) server.WhyAnswer {
 	return only(a, func(r event.Reason) bool { return r.Code != "voter_silent" }) // it comes and goes with each time that n3 asks
 }
 
-// voteSplit: two voters campaign at the same moment, sooner or later.
 func voteSplit(t *testing.T) server.WhyAnswer {
-	c := led(t, mustertest.Options{Founders: 2})
+	return splitVotes(t, led(t, mustertest.Options{Founders: 2}))
+}
+
+// splitVotes causes elections until the two voters of c campaign at the same moment.
+func splitVotes(t *testing.T, c *mustertest.Cluster) server.WhyAnswer {
 	says := func(rs []event.Reason, words ...string) bool {
 		return slices.ContainsFunc(rs, func(r event.Reason) bool {
 			return r.Code == "no_leader" && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(r.Text, w) })

@@ -134,6 +134,9 @@ func (s *stranger) Control(_ context.Context, _ wire.Hello, req wire.Request) wi
 	if req.Probe != nil {
 		return wire.Response{Probe: &wire.ProbeReply{}}
 	}
+	if p := req.Prepare; p != nil {
+		return wire.Response{Promise: &wire.Promise{Ballot: p.Ballot, Accepted: p.Ballot, Genesis: []byte("a later format")}}
+	}
 	return wire.Response{Nack: &wire.Nack{Code: "stranger", Reason: "this is no node"}}
 }
 

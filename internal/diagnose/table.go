@@ -14,7 +14,6 @@ const (
 	askThatNode  = "wait; if it takes long, run `muster why` on {name}"
 	sameExpect   = "start all founders with the same --expect, or all without it and with the same seeds"
 	startPinned  = "start a member of that cluster that still has its data; "
-	goneForGood  = "if it is gone for good, run `muster remove {name}`; if that is refused, add a member first"
 	checkDisk    = "look for disk errors in the system's log, and check the storage of the data directory; acknowledged writes are kept"
 	stopped      = "this node has stopped: {error}"
 	noTLS        = "no connection with {node}: {cause}"

@@ -5,7 +5,8 @@ var connectionRows = []row{
 	{"peer_refuses", "{node} refuses this node: {cause}", "{fix the cause}"},
 	{"peer_refused", "this node refuses {node}: {cause}", "{fix the cause}"},
 	{"peer_refused:tries", "this node refuses {node}: {cause} ({tries:attempt}, the last one {time} ago)", ""},
-	{"removed_knocks", "this node refuses {node}: {cause} ({tries:attempt}, the last one {time} ago)", "{fix the cause}"},
+	{"removed_knocks", "this node refuses {node}: {cause} ({tries:attempt}, the last one {time} ago)",
+		"{fix the cause}. This notice ends five minutes after the last attempt"},
 	{"peer_rolled_back", "{node} is not trusted: {cause}", "{fix the cause}"},
 	{"other_node_there", "another node than {name} ({ID}) responds at its address {addr}: {name} has lost its disk, or another node has taken over its address",
 		"start {name} again with its data directory. If its data is gone, a new node with the same name takes " +

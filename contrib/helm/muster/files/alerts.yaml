@@ -64,7 +64,7 @@ groups:
           description: "Member {{ $labels.name }} of {{ $labels.job }} does not respond to the leader."
           runbook: >-
             Run `muster why`. Start the member, or repair the network to it. If its disk is lost, start it
-            with an empty data directory. If it is gone for good, run `muster remove NAME`.
+            with an empty data directory and --join-only. If it is gone for good, replace it with a new member.
 
       - alert: MusterScrapeFailing
         expr: |
@@ -183,7 +183,7 @@ groups:
           description: "{{ $labels.job }} refuses writes because of {{ $labels.code }}."
           runbook: >-
             Run `muster why` to see which member is affected. For NOSPACE, delete keys and compact, or raise
-            --quota-backend-bytes. For CORRUPT, replace the member whose data differs. Then run `etcdctl alarm
+            --quota-backend-bytes. For CORRUPT, take the steps that the command shows. Then run `etcdctl alarm
             disarm`.
 
       - alert: MusterQuotaNearlyReached

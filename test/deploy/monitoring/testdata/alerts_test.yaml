@@ -153,7 +153,7 @@ tests:
               description: Member n3 of muster-a does not respond to the leader.
               runbook: >-
                 Run `muster why`. Start the member, or repair the network to it. If its disk is lost, start it
-                with an empty data directory. If it is gone for good, run `muster remove NAME`.
+                with an empty data directory and --join-only. If it is gone for good, replace it with a new member.
 
   - name: MusterMemberDown fires across a change of the leader
     interval: 1m
@@ -359,7 +359,7 @@ tests:
               description: muster refuses writes because of alarm_nospace.
               runbook: >-
                 Run `muster why` to see which member is affected. For NOSPACE, delete keys and compact, or
-                raise --quota-backend-bytes. For CORRUPT, replace the member whose data differs. Then run
+                raise --quota-backend-bytes. For CORRUPT, take the steps that the command shows. Then run
                 `etcdctl alarm disarm`.
 
   - name: MusterQuotaNearlyReached fires for the affected cluster
