@@ -117,7 +117,7 @@ func TestDamagedLeaderAndReplacedMember(t *testing.T) {
 	scanRandomValues(t, ms...)
 	damaged.repaired(1)
 	replaced.repaired(0)
-	if out, _ := muster(t, "why", "--endpoint", damaged.client); !strings.Contains(out, "damage_repaired") {
+	if out, _ := muster(t, "why", "--output=json", "--endpoint", damaged.client); !strings.Contains(out, "damage_repaired") {
 		t.Errorf("muster why: %s", out)
 	}
 	var events []struct{ Kind string }
@@ -169,7 +169,7 @@ func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
 	m.overwrite("log/*.log")
 	m.start()
 	eventually(t, "n1 waits for a quorum", func() bool {
-		out, _ := muster(t, "why", "--endpoint", m.client)
+		out, _ := muster(t, "why", "--output=json", "--endpoint", m.client)
 		return strings.Contains(out, "damage_needs_quorum")
 	})
 	if code := m.term(); code != 0 {

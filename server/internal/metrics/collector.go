@@ -150,6 +150,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		counter("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", t.Received, "From", id)
 		counter("etcd_network_peer_sent_failures_total", "The total number of send failures from peers.", t.Dropped, "To", id)
 	}
+	found, repaired := c.from.Node.Repairs()
+	counter("muster_damage_found_total", "Times that damage was found in the data directory, across restarts.", found)
+	counter("muster_damage_repaired_total", "Times that damage in the data directory was repaired, across restarts.", repaired)
 	reasons, conflict := map[string]int{}, false
 	for _, r := range c.from.Node.Why() {
 		reasons[r.Code]++

@@ -23,6 +23,8 @@ const tones = {
   disk_space: "warn",
   disk_stalled: "warn",
   apply_stalled: "warn",
+  damage_repaired: "good",
+  damage_found: "bad",
   member_down: "bad",
   stopped: "bad",
   conflict_two_clusters: "bad",
