@@ -203,6 +203,6 @@ func membersAnnounced(t *testing.T) *operator {
 func membersWiped(t *testing.T) *operator {
 	o := &operator{t: t, c: wipedPair(t)}
 	o.members("n1")
-	o.plan("n1", "")
+	o.plan("n1", "recover n3")
 	return o
 }

@@ -99,15 +99,14 @@ func removalWaits(t *testing.T) server.WhyAnswer {
 }
 
 // wipedPair is a cluster in which n3 came back with an empty disk, and has not
-// answered for long enough.
+// received its snapshot yet.
 func wipedPair(t *testing.T) *mustertest.Cluster {
-	c := led(t, mustertest.Options{})
-	setPolicy(t, c, map[string]string{"stability": "5m"})
+	c := led(t, mustertest.Options{Config: func(_ string, c *muster.Config) { c.SnapshotSendBytesPerSecond = 64 << 10 }})
+	write(t, c.Member("n1"), 32, 64<<10)
 	c.Wipe("n3")
 	time.Sleep(2 * time.Second)
 	c.Start("n3")
-	c.Ready(t.Context(), "n3")
-	time.Sleep(5 * time.Second)
+	time.Sleep(10 * time.Second)
 	return c
 }
 

@@ -11,6 +11,13 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
+// duplicateName starts a namesake of a node, and in half of the cases kills that node.
+func (w *World) duplicateName(f Fault) {
+	if n := w.node(f.A); w.namesake(n) != nil && f.N%2 == 0 {
+		n.kill()
+	}
+}
+
 // namesake starts a new machine that has the name of n by mistake. It returns nil if there is
 // no cluster yet, or no room for another machine.
 func (w *World) namesake(n *node) *node {

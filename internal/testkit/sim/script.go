@@ -89,7 +89,7 @@ var kinds = []kind{
 	{"promote", 5, (*World).promote},
 	{"firewall", 4, func(w *World, f Fault) { w.firewall(w.node(f.A), f.N%3 > 0) }},
 	{"lose appends", 2, func(w *World, f Fault) { w.net.noAppends[w.node(f.A).host] = true }},
-	{"namesake", 2, func(w *World, f Fault) { w.namesake(w.node(f.A)) }},
+	{"namesake", 2, (*World).duplicateName},
 }
 
 // keyKinds lists further entries for runs with the etcd-compatible store.
