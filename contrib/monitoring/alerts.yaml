@@ -240,6 +240,32 @@ groups:
             Run `muster why` against that member, and look for disk errors in the system's log. If the disk is
             broken, start the member with an empty data directory on another disk.
 
+      - alert: MusterDamageRepaired
+        expr: |
+          max without (code) (muster_why{job=~".*muster.*", code="damage_repaired"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A member has repaired damaged files.
+          description: "{{ $labels.instance }} of {{ $labels.job }} has found damaged files in its data directory, and has repaired them."
+          runbook: >-
+            Run `muster why` against that member to see the file, and look for disk errors in the system's
+            log. Replace the disk if the damage returns.
+
+      - alert: MusterDamageNotRepaired
+        expr: |
+          max without (code) (muster_why{job=~".*muster.*", code=~"damage_repairing|damage_needs_snapshot|damage_needs_quorum"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A member has damaged files.
+          description: "{{ $labels.instance }} of {{ $labels.job }} has damaged files, and their repair has not finished."
+          runbook: >-
+            Run `muster why` against that member to see what the repair waits for. Do not delete its data
+            directory, which may hold the last copy of some writes.
+
       - alert: MusterDiskSlow
         expr: |
           histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*muster.*"}[5m])) > 0.25

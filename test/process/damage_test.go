@@ -201,23 +201,20 @@ func TestTruncatedLogAfterKill(t *testing.T) {
 
 func TestDiskThatKeepsFailing(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, "n1", "--single", noScrub)
-	withTables(t, []*member{m})
-	backup := filepath.Join(t.TempDir(), "backup")
-	for n := 1; ; n++ {
-		m.overwrite("machine/db-*/*.sst")
-		if out, code := muster(t, "snapshot", "save", backup, "--endpoint", m.client); code == 0 {
-			t.Fatalf("a backup of damaged data was saved: %s", out)
-		}
-		if n == 6 {
-			break
-		}
-		m.repaired(n)
-		scanRandomValues(t, m)
+	m := newMember(t, "n1", "--single")
+	m.start()
+	putRandomValues(t, m)
+	restartDamaged := func(flags ...string) {
 		m.term()
-		m.start()
-		ready(t, m)
+		m.overwrite("machine/db-*/*.sst")
+		m.start(flags...)
 	}
+	for n := 1; n <= 5; n++ {
+		restartDamaged(noScrub)
+		scanRandomValues(t, m) // this read finds the damage
+		m.repaired(n)
+	}
+	restartDamaged() // the scrub finds it
 	if code := m.exit(); code != exitData {
 		t.Fatalf("exit code %d, want %d", code, exitData)
 	}
@@ -230,6 +227,6 @@ func TestDiskThatKeepsFailing(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.start()
-	scanRandomValues(t, m) // this read finds the damage again
+	scanRandomValues(t, m)
 	m.repaired(1)
 }

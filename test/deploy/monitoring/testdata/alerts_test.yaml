@@ -440,6 +440,46 @@ tests:
                 Free some space or enlarge the volume. The member then continues by itself. Do not delete
                 files in the data directory.
 
+  - name: MusterDamageRepaired fires for the affected cluster
+    interval: 1m
+    input_series:
+      - series: muster_why{job="muster", namespace="a", instance="n1", code="damage_repaired"}
+        values: 1x90
+      - series: muster_why{job="muster", namespace="b", instance="n1", code="standby"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterDamageRepaired, eval_time: 0m, exp_alerts: []}
+      - alertname: MusterDamageRepaired
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, instance: n1, severity: warning}
+            exp_annotations:
+              summary: A member has repaired damaged files.
+              description: n1 of muster has found damaged files in its data directory, and has repaired them.
+              runbook: >-
+                Run `muster why` against that member to see the file, and look for disk errors in the system's
+                log. Replace the disk if the damage returns.
+
+  - name: MusterDamageNotRepaired fires for the affected cluster
+    interval: 1m
+    input_series:
+      - series: muster_why{job="muster", namespace="a", instance="n1", code="damage_needs_quorum"}
+        values: 1x90
+      - series: muster_why{job="muster", namespace="b", instance="n1", code="standby"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterDamageNotRepaired, eval_time: 4m, exp_alerts: []}
+      - alertname: MusterDamageNotRepaired
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, instance: n1, severity: critical}
+            exp_annotations:
+              summary: A member has damaged files.
+              description: n1 of muster has damaged files, and their repair has not finished.
+              runbook: >-
+                Run `muster why` against that member to see what the repair waits for. Do not delete its data
+                directory, which may hold the last copy of some writes.
+
   - name: MusterDiskStalled fires for the affected cluster
     interval: 1m
     input_series:
