@@ -28,6 +28,7 @@ const tones = {
   member_down: "bad",
   stopped: "bad",
   conflict_two_clusters: "bad",
+  conflict_reformed_twice: "bad",
 };
 
 const calendar = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
