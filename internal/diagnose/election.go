@@ -32,7 +32,7 @@ func whyNoLeader(s *State) []event.Reason {
 	switch {
 	case up < need && voters-len(lost) < need:
 		key = "no_quorum_reachable:lost"
-	case up < need && refused == len(missing):
+	case up < need && refused == len(missing) && !slices.ContainsFunc(s.Peers, otherNodeThere):
 		key = "no_quorum_reachable:refused"
 	case up < need:
 		key = "no_quorum_reachable"
@@ -89,15 +89,19 @@ func lostVoters(s *State) (names []string) {
 	return names
 }
 
+// otherNodeThere reports whether another node than p responds at p's address.
+func otherNodeThere(p Peer) bool { return p.Refusal != nil && p.Refusal.Code == wire.RefusedNotMe }
+
 // lostData reports whether the node at p's address lacks the data of p.
 func lostData(s *State, p Peer) bool {
 	switch {
 	case p.Refusal == nil:
 		return false
-	case p.Refusal.Code == wire.RefusedNotMe:
-		// If another voter responds there, the members may only have exchanged addresses.
+	case otherNodeThere(p):
+		// If another voter responds there, the members may only have exchanged addresses. If an
+		// unknown member of some cluster responds, that cluster may be working without this node.
 		there, _ := s.Membership.Member(p.Refusal.From.NodeID)
-		return there.Role != cluster.Voter
+		return p.Refusal.Member.IsZero() || there.Role == cluster.Learner
 	}
 	return p.OwnRefusal && p.Refusal.Code == wire.RefusedRolledBack
 }

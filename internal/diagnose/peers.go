@@ -75,6 +75,8 @@ func linkProblem(s *State, p Peer) string {
 		return "peer_rolled_back"
 	case p.Refusal.Code == wire.RefusedNotMe && slices.ContainsFunc(s.Membership.Members, replaced):
 		return "" // the member came back with a new disk, and the leader explains that
+	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0 && !p.Refusal.Member.IsZero() && !lostData(s, p):
+		return "other_node_there:member"
 	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0:
 		return "other_node_there:no_leader"
 	case p.Refusal.Code == wire.RefusedNotMe && member.Replaces != 0 && member.Replaces == p.Refusal.From.NodeID:

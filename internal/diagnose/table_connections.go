@@ -15,6 +15,9 @@ var connectionRows = []row{
 		"leave {name} running, and run `muster remove {ID}`"},
 	{"other_node_there:no_leader", "",
 		"start {name} again with its data directory; if its data is gone, follow the advice for the missing leader"},
+	{"other_node_there:member", "",
+		"the node there is in a cluster: run `muster status` on it first. If that cluster works and has the " +
+			"data, but doesn't list this node, start this node with " + emptyAndJoin},
 	{"tls_certificate_expired", noTLS,
 		"renew the certificate; the new file is read at the next attempt, and nothing needs to be restarted"},
 	{"tls_not_yet_valid", noTLS,

@@ -1,0 +1,261 @@
+package main
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
+// adviceCase is a situation in which muster gives advice, with the steps that the advice names.
+type adviceCase struct {
+	keys   string       // of the advice in package diagnose, separated by spaces
+	at     string       // the host that shows it; "" if create sets world.at
+	create func(*world) // creates the situation
+	steps  steps
+}
+
+// steps maps words of the advice to a function that does what they say. Each step is tried in
+// a new world, and must end the wait by itself. If the function is nil, the words are the
+// beginning of a command, which is run as printed, or they say to wait.
+type steps map[string]func(*world)
+
+func adviceCases() []adviceCase {
+	return slices.Concat(foundingAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
+		alarmAdvice, diskAdvice)
+}
+
+// TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
+// be gone, and all nodes must serve the data that the cluster had.
+func TestAdviceEndsTheWait(t *testing.T) {
+	for _, c := range adviceCases() {
+		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
+			t.Run(strings.Fields(c.keys)[0]+"/"+words, func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) { c.run(newWorld(t), words) })
+			})
+		}
+	}
+}
+
+func (c adviceCase) run(w *world, words string) {
+	w.at = c.at
+	c.create(w)
+	codes := w.awaitAdvice(c.keys)
+	if !strings.HasPrefix(words, "wait") {
+		time.Sleep(3 * time.Second) // the wait must not end without the step
+		codes = w.awaitAdvice(c.keys)
+	}
+	if !strings.Contains(w.advice, words) {
+		w.t.Fatalf("the advice does not say %q: %s", words, w.advice)
+	}
+	for _, m := range readOnlyCommand.FindAllStringSubmatch(w.advice, -1) {
+		w.run(w.at, m[1])
+	}
+	if step := c.steps[words]; step != nil {
+		step(w)
+	} else if !strings.HasPrefix(words, "wait") {
+		w.follow(w.at, words)
+	}
+	if w.refused != "" {
+		w.retry(w.at, w.refused)
+		w.stopRemoved()
+	}
+	w.checkServing()
+	for _, name := range w.running() {
+		w.until(name+" no longer reports "+c.keys, func() bool {
+			return !slices.ContainsFunc(w.why(name), func(r event.Reason) bool { return slices.Contains(codes, r.Code) })
+		})
+	}
+}
+
+var (
+	printedCommand  = regexp.MustCompile("`([^`]+)`")
+	readOnlyCommand = regexp.MustCompile("`muster (why|status|members|plan)`")
+	placeholder     = regexp.MustCompile(`\\\{[^}]+\}`) // after regexp.QuoteMeta
+	adviceTemplates = diagnose.Advice()
+)
+
+// awaitAdvice waits until w.at shows the advice with all the given keys. It sets w.advice, and
+// returns the codes of the reasons.
+func (w *world) awaitAdvice(keys string) (codes []string) {
+	w.t.Helper()
+	w.until(w.at+" shows "+keys, func() bool {
+		var shown []event.Reason
+		if w.refused == "" {
+			shown = w.why(w.at)
+		} else if _, err := w.try(w.at, w.refused); err != nil {
+			w.t.Log(err)
+			shown = []event.Reason{{WayOut: err.Error()}}
+		}
+		codes, w.advice = nil, ""
+		for key := range strings.FieldsSeq(keys) {
+			i := slices.IndexFunc(shown, func(r event.Reason) bool { return hasAdvice(r, key) })
+			if i < 0 {
+				return false
+			}
+			codes = append(codes, shown[i].Code)
+			w.advice += shown[i].WayOut + "\n"
+		}
+		return true
+	})
+	if strings.Contains(w.advice, "{") {
+		w.t.Fatalf("a placeholder is not filled in: %s", w.advice)
+	}
+	return codes
+}
+
+// hasAdvice reports whether r was made from the row or the part with the given key.
+func hasAdvice(r event.Reason, key string) bool {
+	if row := diagnose.Reason(key); row.Text != "" && r.Code != "" && r.Code != row.Code {
+		return false
+	}
+	pattern := placeholder.ReplaceAllString(regexp.QuoteMeta(adviceTemplates[key]), ".+")
+	return regexp.MustCompile(pattern).MatchString(r.WayOut)
+}
+
+// follow runs the first command in the advice that begins with prefix. DIR stands for the
+// host's data directory. It returns the output.
+func (w *world) follow(at, prefix string) string {
+	w.t.Helper()
+	for _, m := range printedCommand.FindAllStringSubmatch(w.advice, -1) {
+		if !strings.HasPrefix(m[1], prefix) {
+			continue
+		}
+		program, args, _ := strings.Cut(m[1], " ")
+		if program == "etcdctl" {
+			w.etcdctl(at, args)
+			return ""
+		}
+		return w.run(at, strings.ReplaceAll(args, "DIR", w.path(at)))
+	}
+	w.t.Fatalf("the advice has no command %q: %s", prefix, w.advice)
+	return ""
+}
+
+// The following functions return the most common steps.
+
+func starts(hosts string, flags ...string) func(*world) {
+	return func(w *world) { w.start(hosts, flags...) }
+}
+
+func startsEmpty(hosts string, flags ...string) func(*world) {
+	return func(w *world) { w.startEmpty(hosts, flags...) }
+}
+
+func startsOld(hosts string, flags ...string) func(*world) {
+	return func(w *world) { w.startOld(hosts, flags...) }
+}
+
+func stops(hosts string) func(*world)   { return func(w *world) { w.stop(hosts) } }
+func rejoins(hosts string) func(*world) { return func(w *world) { w.rejoin(hosts) } }
+func repairsNetwork(w *world)           { w.repairNetwork() }
+
+// TestAllAdviceIsFollowed fails if some advice has no test that follows it.
+func TestAllAdviceIsFollowed(t *testing.T) {
+	// Members give these two to each other during a change of leader or a shutdown. They leave
+	// no wait for an operator to end.
+	followed := map[string]bool{"not_leader": true, "not_voter": true}
+	for _, c := range adviceCases() {
+		for key := range strings.FieldsSeq(c.keys) {
+			followed[key] = true
+		}
+	}
+	for test, keys := range followedElsewhere {
+		dir, name, _ := strings.Cut(test, " ")
+		files, _ := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
+		if !slices.ContainsFunc(files, func(file string) bool {
+			src, _ := os.ReadFile(file)
+			return strings.Contains(string(src), "\nfunc "+name+"(")
+		}) {
+			t.Errorf("%s has no test %s", dir, name)
+		}
+		for key := range strings.FieldsSeq(keys) {
+			followed[key] = true
+		}
+	}
+	for key := range followed {
+		if adviceTemplates[key] == "" {
+			t.Errorf("there is no advice %s", key)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(adviceTemplates)) {
+		if !followed[key] {
+			t.Errorf("no test follows the advice of %s: add an adviceCase, or name the test in followedElsewhere", key)
+		}
+	}
+}
+
+// TestAdvisedCommandsExist checks the commands and flags in all advice and in the runbooks of
+// the alerts. A flag outside a command must be one of `muster serve` or `muster remove`.
+func TestAdvisedCommandsExist(t *testing.T) {
+	alerts, err := os.ReadFile("../../contrib/monitoring/alerts.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts := maps.Clone(adviceTemplates)
+	texts["alerts.yaml"] = string(alerts)
+	root, flag := new(app).rootCommand(), regexp.MustCompile(`\s--([a-z][a-z-]+)`)
+	hasFlag := func(name string, command ...string) bool {
+		cmd, _, _ := root.Find(command)
+		return name == "help" || cmd.Flags().Lookup(name) != nil
+	}
+	for key, text := range texts {
+		for _, m := range printedCommand.FindAllStringSubmatch(text, -1) {
+			args := strings.Fields(m[1])
+			if args[0] != "muster" {
+				continue
+			}
+			cmd, rest, err := root.Find(args[1:])
+			if err != nil || cmd.HasSubCommands() && len(rest) > 0 && !strings.HasPrefix(rest[0], "--") {
+				t.Errorf("%s: there is no command %s", key, m[0])
+			}
+			for _, f := range flag.FindAllStringSubmatch(m[1], -1) {
+				if !hasFlag(f[1], args[1:]...) {
+					t.Errorf("%s: %s has no flag --%s", key, cmd.CommandPath(), f[1])
+				}
+			}
+		}
+		for _, f := range flag.FindAllStringSubmatch(printedCommand.ReplaceAllString(text, ""), -1) {
+			if !hasFlag(f[1], "serve") && !hasFlag(f[1], "remove") {
+				t.Errorf("%s: there is no flag --%s", key, f[1])
+			}
+		}
+	}
+}
+
+// followedElsewhere maps the directory and name of a test to the advice that it follows.
+var followedElsewhere = map[string]string{
+	"internal/core/membership TestAdviceEndsShortWaits": "next stopping start:wiped no_quorum no_leader:membership " +
+		"change_pending no_standby:stop would_lose_quorum:stop is_leader",
+	"internal/testkit/sim TestRepairEndsVoterStuck":            "voter_stuck again:stuck",
+	"test/process TestJoinNeedsApproval":                       "not_approved:self",
+	"test/process TestUpgradeKeepsJoiningOpen":                 "join_open",
+	"test/scenario TestMajorityWithDamagedSnapshots":           "damage_needs_snapshot",
+	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":     "damage_needs_quorum",
+	"test/scenario TestOnlyMemberKeepsTheLastCopy":             "data_damaged",
+	"test/scenario TestAnyDamageHeals":                         "data_damaged:repairable damage_repairing",
+	"test/scenario TestDamageIsNotSent":                        "damage_repaired",
+	"test/scenario TestRequiredFeature":                        "fix:feature",
+	"cmd/muster TestMigrationAdvice":                           "migrating migrating:copying migration_aborted migration_differs",
+	"cmd/muster TestAdviceAboutTheStateMachine":                "apply_stalled stopped",
+	"cmd/muster TestSplitVoteEndsByItself":                     "vote_split",
+	"cmd/muster TestAdviceAboutWrongIDs":                       "unknown_member already_removed",
+	"test/process TestRestoreOnEveryMachine":                   "restore_waits_for_seed",
+	"test/process TestRestoreWithExpect":                       "waiting_for_restored_node",
+	"test/process TestRestoreOfDifferentData":                  "conflict_snapshots_differ",
+	"test/process TestRestoreWhileOldMembersRun":               "conflict_restored_node",
+	"test/process TestForceNewOnTwoMembers":                    "conflict_reformed_twice conflict_reformed_twice:waits",
+	"test/process TestDifferingMemberIsReportedByDefault":      "data_differs",
+	"internal/core/formation TestRestoredNodeIsRemembered":     "restored_node_missing",
+	"internal/core/formation TestAcceptedGenesisBlocksRestore": "restore_blocked",
+	"internal/core/formation TestConflictingGeneses":           "accepted_genesis_blocks:several",
+}

@@ -1,0 +1,233 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/mustertest"
+)
+
+var memberAdvice = []adviceCase{
+	{"standby", "n1", withStandby, steps{"add members": starts("n5")}},
+	{"standby", "n1", func(w *world) { w.found("n1"); w.run("n1", "policy set target-voters=1"); w.join("n2 n3") }, steps{
+		"raise target-voters": runs("policy set target-voters=3"),
+	}},
+	{"announced", "n1", func(w *world) { w.found("n1"); w.announce("n4") }, steps{"start it": starts("n4"), "muster remove": nil}},
+	{"announced_learner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4") }, steps{"muster promote": nil}},
+	{"needs_member", "n1", func(w *world) { w.found("n1"); w.join("n2") }, steps{"add a third member": starts("n3")}},
+	{"needs_pair", "n1", func(w *world) { learnerDown(w); w.join("n3") }, steps{"add a member": starts("n4")}},
+	{"not_active again:start", "n1", learnerDown, steps{"start it again": starts("n2"), "muster remove": nil}},
+	{"not_stable", "n1", func(w *world) { w.found("n1"); w.start("n2 n3") }, steps{"wait": nil}},
+	{"not_stable:slow", "n1", func(w *world) {
+		w.found("n1")
+		w.join("n2")
+		slowDisk(w, "n2")
+		w.start("n3")
+	}, steps{"repair": repairsDisks}},
+	{"voter_stalled:slow", "n1", func(w *world) { w.found(three); slowDisk(w, "n3") }, steps{"repair": repairsDisks}},
+	{"catching_up", "n1", func(w *world) {
+		w.set(three, "--election-timeout=10s")
+		learnerDown(w)
+		for i := range 96 {
+			w.check(w.put("n1", fmt.Sprint(i), 64<<10))
+		}
+		w.firewall.slow("n1", "n2", 1<<20)
+		w.join("n3")
+		w.start("n2")
+	}, steps{"wait": nil}},
+	{"would_lose_quorum start:down", "n1", func(w *world) { down("n3")(w); w.join("n4 n5") }, steps{
+		"start the voters that are down": starts("n3"),
+	}},
+	{"would_lose_quorum start:stalled", "n1", func(w *world) {
+		w.found(three)
+		w.run("n1", "pause")
+		w.join("n4 n5")
+		w.breakDisk("n3", "log", diskFault{delay: time.Hour})
+		w.check(w.put("n1", "key", 1))
+		w.awaitAdvice("again:repair")
+		w.run("n1", "resume")
+	}, steps{"repair the stalled disks of n3": repairsDisks}},
+	{"spread_would_lose_quorum", "n1", func(w *world) { w.zones("a a b c"); down("n3")(w); w.join("n4") }, steps{
+		"start the voters that are down": starts("n3"),
+	}},
+	{"voter_silent remove:after_adding", "n1", down("n3"), steps{"start it again": starts("n3"), "add a member": addAndRemove}},
+	{"voter_silent remove:now", "n1", func(w *world) { withStandby(w); w.stop("n3") }, steps{"muster remove": nil}},
+	{"no_standby", "n1", func(w *world) { down("n3")(w); w.run("n1", "policy set dead-after=5s") }, steps{
+		"start it again": starts("n3"),
+		"add a member":   addAndRemove,
+	}},
+	{"first:disk disk_full", "n1", func(w *world) {
+		logWith(diskFault{write: syscall.ENOSPC})(w)
+		w.run("n1", "policy set dead-after=5s")
+	}, steps{"free some space": repairsDisks}},
+	{"name_conflict", "n1", func(w *world) { w.found("n1"); w.start("n4", "--name=n1") }, steps{
+		"stop the node at n4:2380":                   stops("n4"),
+		"another --name and an empty data directory": startsEmpty("n4", "--name=n4"),
+	}},
+	{"name_conflict:silent", "n1", namesakeOfN3("dead-after=20s"), steps{"wait": nil}},
+	{"name_conflict:never", "n1", namesakeOfN3("dead-after=never"), steps{"muster remove": nil}},
+	{"not_active:replaced", "n1", namesakeOfN3("dead-after=5s"), steps{"muster remove": func(w *world) {
+		if _, err := w.try("n1", "remove n3"); err == nil || !strings.Contains(err.Error(), "both named n3") {
+			w.t.Fatalf("removal by an ambiguous name: %v", err)
+		}
+		w.follow("n1", "muster remove")
+	}}},
+	{"replaces_living", "n1", func(w *world) { namesakeOfN3("dead-after=5s")(w); w.ready("n4"); w.start("n3") }, steps{
+		"muster remove": func(w *world) { w.follow("n1", "muster remove"); w.stopRemoved() },
+	}},
+	{"replaces_living:silent", "n1", func(w *world) {
+		namesakeOfN3("dead-after=5s")(w)
+		w.ready("n4")
+		w.run("n1", "policy set dead-after=1h")
+	}, steps{"muster remove": nil}},
+	{"voter_wiped", "n1", func(w *world) { slowSnapshotIn(w, three, "n3"); w.startEmpty("n3") }, steps{"wait": nil}},
+	{"kept_for_floor", "n1", func(w *world) {
+		w.policy.Floor = 4
+		w.found("n1 n2 n3 n4")
+	}, steps{"muster policy set": nil}},
+	{"zone_has_half", "n1", func(w *world) { w.zones("a a b"); w.found(three) }, steps{
+		"three zones": starts("n4", "--zone=c"),
+	}},
+	{"removal_waits", "n1", func(w *world) {
+		withStandby(w)
+		w.run("n1", "policy set dead-after=5s remove-after=10s")
+		w.stop("n3 n4")
+	}, steps{"start it again": starts("n4"), "muster remove": nil}},
+	{"leader_zone_waits", "n1", func(w *world) {
+		w.zones("a b c")
+		down("n2")(w)
+		w.run("n1", "policy set leader-zones=b")
+	}, steps{"make sure that n2 runs": starts("n2")}},
+	{"leader_zone_empty", "n1", func(w *world) {
+		w.zones("a b c d")
+		w.found(three)
+		w.run("n1", "policy set leader-zones=d")
+	}, steps{
+		"change leader-zones": runs("policy set leader-zones=b"),
+		"add a member there":  func(w *world) { w.join("n4"); w.run("n1", "remove n3"); w.stopRemoved() },
+	}},
+	{"paused held_by_pause", "n1", func(w *world) { w.found("n1"); w.run("n1", "pause"); w.join("n2 n3") }, steps{
+		"muster resume": nil,
+	}},
+}
+
+// refusalAdvice holds the advice in the errors of commands. After the step, the command in
+// world.refused must succeed.
+var refusalAdvice = []adviceCase{
+	{"below_floor", "n1", func(w *world) { down("n3")(w); w.refused = "remove n3" }, steps{
+		"add a member":      starts("n4"),
+		"muster policy set": nil,
+		"--below-floor":     func(w *world) { w.refused += " --below-floor" },
+	}},
+	{"would_lose_quorum:remove", "n1", func(w *world) { down("n3")(w); w.refused = "remove n2 --below-floor" }, steps{
+		"start the members that are down": starts("n3"),
+		"remove those first":              runs("remove n3 --below-floor"),
+	}},
+	{"last_voter", "n1", func(w *world) { learnerDown(w); w.refused = "remove n1" }, steps{
+		"start a learner": func(w *world) { w.join("n2"); w.at = "n2" },
+	}},
+	{"last_voter:second", "n1", func(w *world) {
+		slowSnapshotIn(w, "n1 n2", "n3")
+		w.start("n3")
+		w.awaitAdvice("snapshot_sending")
+		w.refused = "remove n2 --below-floor"
+	}, steps{"wait": nil, "remove the learners first": func(w *world) { w.run("n1", "remove n3"); w.stop("n3") }}},
+	{"not_there", "n1", func(w *world) { w.found("n1"); w.refused = "promote " + w.announce("n4").String() }, steps{
+		"start a node with that peer address": starts("n4"),
+	}},
+	{"not_learner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n1" }, steps{
+		"muster members": func(w *world) {
+			for line := range strings.Lines(w.follow("n1", "muster members")) {
+				if strings.Contains(line, "learner") {
+					w.refused = "promote " + strings.Fields(line)[0]
+				}
+			}
+		},
+	}},
+	{"not_learner:wanted", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n4" }, steps{
+		"muster why": func(w *world) {
+			w.refused = ""
+			w.awaitAdvice("needs_member")
+			w.start("n5")
+			w.until("n4 votes", func() bool { return w.status("n4").Self.Role == cluster.Voter })
+		},
+	}},
+	{"no_candidate", "n1", func(w *world) { w.found("n1"); w.refused = "transfer" }, steps{"add members": starts("n2 n3")}},
+	{"no_candidate:named", "n1", func(w *world) { down("n3")(w); w.refused = "transfer n3" }, steps{
+		"name a voter that responds": func(w *world) { w.refused = "transfer n2" },
+	}},
+}
+
+func runs(args string) func(*world) { return func(w *world) { w.run("n1", args) } }
+
+func withStandby(w *world) {
+	w.found(three)
+	w.join("n4")
+}
+
+func learnerDown(w *world) {
+	w.found("n1")
+	w.join("n2")
+	w.stop("n2")
+	time.Sleep(3 * time.Second)
+}
+
+// namesakeOfN3 stops n3, changes the policy, and starts a node with the same name on n4.
+func namesakeOfN3(policy string) func(*world) {
+	return func(w *world) { down("n3")(w); w.run("n1", "policy set "+policy); w.start("n4", "--name=n3") }
+}
+
+func addAndRemove(w *world) {
+	w.join("n4")
+	w.follow("n1", "muster remove")
+}
+
+// slowDisk makes each write to the log of a host take several seconds, and keeps writing until
+// the disk is repaired.
+func slowDisk(w *world, name string) {
+	w.breakDisk(name, "log", diskFault{delay: 4 * time.Second})
+	disk := w.host(name).disk
+	go func() {
+		for ; disk.fault.Load() != nil; time.Sleep(6 * time.Second) {
+			_ = w.put("n1", "key", 1) // fails when the test ends
+		}
+	}()
+	time.Sleep(5 * time.Second)
+}
+
+// zones sets the zones of n1, n2 and so on.
+func (w *world) zones(zones string) {
+	for i, zone := range strings.Fields(zones) {
+		w.set(fmt.Sprint("n", i+1), "--zone="+zone)
+	}
+}
+
+// announce adds a learner as `etcdctl member add --learner` does.
+func (w *world) announce(name string) (id cluster.NodeID) {
+	w.check(w.call("n1", func(ctx context.Context, conn *grpc.ClientConn) error {
+		add := &pb.MemberAddRequest{PeerURLs: []string{"http://" + mustertest.Addr(name)}, IsLearner: true}
+		r, err := pb.NewClusterClient(conn).MemberAdd(ctx, add)
+		id = cluster.NodeID(r.GetMember().GetID())
+		return err
+	}))
+	return id
+}
+
+// stopRemoved stops the hosts whose members were removed.
+func (w *world) stopRemoved() {
+	time.Sleep(5 * time.Second)
+	for _, name := range w.running() {
+		if errors.Is(w.host(name).server.Err(), muster.ErrRemoved) {
+			w.stop(name)
+		}
+	}
+}
