@@ -1,0 +1,104 @@
+package kv
+
+import (
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/statemachine"
+)
+
+func fullSpeed(int) error { return nil }
+
+// onlyTable returns the path and the content of the table in a subdirectory of dir.
+func onlyTable(t *testing.T, dir string) (string, []byte) {
+	t.Helper()
+	tables, _ := filepath.Glob(filepath.Join(dir, "*", "*.sst"))
+	if len(tables) != 1 {
+		t.Fatalf("tables: %q, want one", tables)
+	}
+	b, err := os.ReadFile(tables[0])
+	must(t, err)
+	return tables[0], b
+}
+
+// The table has several versions of each key, so that it has every kind of block that the store uses.
+func TestVerifyCoversEveryByteOfATable(t *testing.T) {
+	s, image := openFilledStore(t, vfs.Default, t.TempDir(), "value", 30), t.TempDir()
+	defer s.Close()
+	must(t, s.Checkpoint(image))
+	table, b := onlyTable(t, image)
+	files := []string{"db/" + filepath.Base(table)}
+	f, err := os.OpenFile(table, os.O_WRONLY, 0)
+	must(t, err)
+	defer f.Close()
+	for at := range b {
+		f.WriteAt([]byte{b[at] ^ 1<<(at%8)}, int64(at))
+		if err := s.VerifyCheckpoint(image, 30, files, fullSpeed); !errors.Is(err, statemachine.ErrDamaged) {
+			t.Errorf("byte %d of %d: %v", at, len(b), err)
+		}
+		f.WriteAt(b[at:at+1], int64(at))
+	}
+	must(t, s.VerifyCheckpoint(image, 30, files, fullSpeed))
+	if err := s.VerifyCheckpoint(image, 31, files, fullSpeed); !errors.Is(err, statemachine.ErrDamaged) {
+		t.Errorf("a checkpoint that lacks an entry: %v", err)
+	}
+}
+
+// Whatever meets a damaged table gets an error instead of ending the process, and the node is told.
+func TestEveryReaderReportsDamage(t *testing.T) {
+	apply := func(t *testing.T, s *Store, command []byte) error {
+		_, err := s.Apply(11, []statemachine.Entry{{Index: 11, Command: command}})
+		return err
+	}
+	readers := map[string]func(*testing.T, *Store) error{
+		"range": func(t *testing.T, s *Store) error {
+			_, err := s.Range(t.Context(), all())
+			return err
+		},
+		"apply": func(t *testing.T, s *Store) error {
+			return apply(t, s, encode(t, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
+		},
+		"compaction": func(t *testing.T, s *Store) error {
+			must(t, s.live.db.Set(stateKey, s.live.state.Load().append(nil), pebble.NoSync))
+			return s.live.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+		},
+		"export": func(t *testing.T, s *Store) error {
+			_, err := s.Export(t.Context(), func(int) {})
+			return err
+		},
+		"backup": func(_ *testing.T, s *Store) error {
+			_, err := s.Backup()
+			return err
+		},
+	}
+	value := make([]byte, 4<<10)
+	rand.NewChaCha8([32]byte{}).Read(value)
+	for name, read := range readers {
+		for _, how := range []string{"changed", "truncated"} {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				dir := t.TempDir()
+				must(t, openFilledStore(t, vfs.Default, dir, string(value), 10).Close())
+				s := openFilledStore(t, vfs.Default, dir, "", 0)
+				defer s.Close()
+				table, b := onlyTable(t, dir)
+				if b[len(b)/2] ^= 1; how == "truncated" {
+					b = b[:len(b)/2]
+				}
+				must(t, os.WriteFile(table, b, 0o600))
+				if err := read(t, s); !IsDamage(err) {
+					t.Fatalf("got %v, want damage", err)
+				}
+				if err := <-s.Damaged(); !errors.Is(err, statemachine.ErrDamaged) {
+					t.Errorf("Damaged: %v", err)
+				}
+			})
+		}
+	}
+}
