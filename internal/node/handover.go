@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -41,7 +42,11 @@ func (n *Node) awaitPromotion(ctx context.Context) {
 		return s.Self.Role == cluster.Voter &&
 			slices.ContainsFunc(s.Members, func(m cluster.MemberStatus) bool { return m.DueToVote && m.Connected })
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+	limit := 2 * n.electionTimeout()
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2) // leave time to transfer leadership
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	// A joint configuration still needs a quorum of the old voters. After an error the node stops anyway.
 	_ = n.wait(ctx, func(v *member.View) bool { return v.Status.Leader == 0 || !v.Status.Joint && !due() })

@@ -16,7 +16,7 @@ import (
 //
 //	NAME voter|learner [leader] [down[=TICKS]] [ticks=N] [behind[=N]] [match=N] [snapshot]
 //	     [unseen] [stopping] [zone=Z] [replaces=NUMBER] [name=N] [announced] [wanted]
-//	     [addr=A] [stuck=TICKS]
+//	     [addr=A] [moves-to=A] [stuck=TICKS]
 //
 // A member is active for 100 ticks and caught up unless its line says
 // otherwise; its ID is its number. Commands, with members as input:
@@ -150,6 +150,8 @@ func parse(t *testing.T, d *datadriven.TestData) (State, Policy) {
 				m.Member.Replaces = cluster.NodeID(n)
 			case "addr":
 				m.Member.PeerAddr = val
+			case "moves-to":
+				m.Member.MovesTo = val
 			case "stuck":
 				m.Active, m.Stuck, m.SilentTicks = false, true, n
 			case "name":
