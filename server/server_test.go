@@ -548,3 +548,5 @@ func TestBodiesHaveDeadlines(t *testing.T) {
 		}
 	}
 }
+
+func (*fakeNode) Require(context.Context, cluster.Feature) error { return nil }
