@@ -38,7 +38,7 @@ func (s *session) printMigration(st migration.Status) error {
 func describePhase(st migration.Status) string {
 	switch finished := st.Phase == record.Finished; {
 	case finished && st.Difference != "":
-		return "muster takes writes, but etcd has changed too; keep etcd's data, and find out which clients still use it"
+		return "muster takes writes, but etcd has changed too; keep etcd's data, and check whether a client still writes there"
 	case finished && !st.Verified:
 		return "muster takes writes"
 	case st.Difference != "":

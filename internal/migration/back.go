@@ -52,6 +52,7 @@ var (
 	errSameCluster = errors.New("--to and --endpoint name the same cluster")
 	errAlarm       = errors.New("etcd refuses writes because it has an alarm; check `etcdctl alarm list`, then run `etcdctl alarm disarm`")
 	errLimits      = errors.New("restart etcd with a higher --max-request-bytes or --max-txn-ops, and run this command again")
+	errOldEtcd     = errors.New("the way back needs etcd 3.5 or later")
 	errTempDir     = errors.New("set TMPDIR to a directory with room for a snapshot of each cluster")
 
 	errOtherWriter  = fmt.Errorf("%w: another client has written to etcd, or a lease has expired there", errDiffers)
@@ -60,7 +61,7 @@ var (
 
 // isPermanent reports whether another attempt of Back would be useless after err.
 func isPermanent(err error) bool {
-	for _, target := range []error{errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errTempDir, errDisarmed} {
+	for _, target := range []error{errDiffers, errHistoryLost, errSameCluster, errAlarm, errLimits, errOldEtcd, errTempDir, errDisarmed} {
 		if errors.Is(err, target) {
 			return true
 		}
@@ -249,6 +250,9 @@ func (b *back) checkCopy(ctx context.Context) error {
 func (b *back) compare(ctx context.Context) error {
 	ours, ourErr := b.muster.users(ctx)
 	theirs, theirErr := b.etcd.users(ctx)
+	if theirs.Revision == 0 {
+		return errOldEtcd
+	}
 	if err := cmp.Or(ourErr, theirErr); err != nil || ours != theirs {
 		return cmp.Or(err, errUsersChanged)
 	}

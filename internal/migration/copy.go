@@ -50,7 +50,9 @@ func (r *remote) snapshot(ctx context.Context, dir, name string, report func(act
 func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	w := s.newWriter()
 	if f.Revision < max(w.last.Revision, s.revision()) {
-		return fmt.Errorf("%w: the snapshot of etcd ends at revision %d, and muster has later ones", errDiffers, f.Revision)
+		// This proves no difference: a new leader may have copied more during the download.
+		// session.measure notices if etcd's revision has gone back.
+		return fmt.Errorf("the snapshot of etcd ends at revision %d, and muster has later ones", f.Revision)
 	}
 	s.Log.Info("the migration copies a snapshot", "revision", f.Revision, "bytes", f.Size, "after_revision", w.last.Revision)
 	if next := max(w.last.Revision, s.revision()+1); next <= f.Compacted {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -25,6 +26,12 @@ var etcdDir = flag.String("etcd", "", "directory with etcd and etcdutl of anothe
 var musterProgram = flag.String("muster", "", "another build of muster to test or measure")
 
 const login = "--user=root:secret"
+
+// TestMain raises the default parallelism, because the tests mostly wait for elections.
+func TestMain(m *testing.M) {
+	flag.Set("test.parallel", fmt.Sprint(2*runtime.GOMAXPROCS(0))) // m.Run parses the command line afterwards
+	m.Run()
+}
 
 func etcdKind() system.Kind {
 	if *etcdDir != "" {
