@@ -52,7 +52,6 @@ var (
 	floorRefused         = expect("a removal was refused because of the floor")
 	belowFloor           = expect("a removal went below the floor")
 	wipedSwapped         = expect("a wiped voter was swapped for its successor")
-	namesakeAdded        = expect("a node took the name of a dead member at another address")
 	deadReplaced         = expect("a dead voter was replaced")
 	votesSpread          = expect("a vote was moved to another zone")
 	cleanedUp            = expect("the roster removed a member")

@@ -85,7 +85,7 @@ func (p *process) checkAdmission(e *raftpb.Entry) {
 		if m.Name != added.Name || m.PeerAddr == added.PeerAddr {
 			continue
 		}
-		w.saw(namesakeAdded)
+		w.saw("a node took the name of a dead member at another address")
 		if silent := p.ticks - p.evidence[m.ID].responded; dead == 0 || silent < dead {
 			w.fail("%s adds a second %s, though the first responded %d ticks ago, and dead-after is %d ticks",
 				p, m.Name, silent, dead)
