@@ -18,6 +18,8 @@ BENCH ?=
 KUBERNETES ?=
 # Flags for the test of kube-apiserver, such as APISERVER='-objects 10000 -etcd /usr/bin/etcd'.
 APISERVER ?=
+# Flags for the drill, such as DRILL='-for 10m -seed 2'.
+DRILL ?=
 
 .PHONY: help
 help: ## list the targets
@@ -121,6 +123,10 @@ bench-test: ## build and test the benchmarks' own code
 .PHONY: compat
 compat: ## hold muster to a real etcd: the tests of test/etcd
 	cd test/etcd && $(GO) test -vet=off -count 1 -p 1 -timeout 30m ./...
+
+.PHONY: drill
+drill: ## four members through random faults, one at a time (a part of `make compat`)
+	cd test/etcd && $(GO) test -vet=off -count 1 -timeout 2h -v ./drill $(DRILL)
 
 .PHONY: compat-releases
 compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots and live moves with earlier releases of etcd

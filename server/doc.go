@@ -17,6 +17,7 @@
 //	POST /v1/policy                         changes these settings
 //	POST /v1/members/{id}/remove            removes a member permanently
 //	POST /v1/members/{id}/promote           lets a learner vote that was announced as a learner
+//	POST /v1/approve?addr={addr}            allows the node at a peer address to join
 //	POST /v1/leave                          removes this member from the cluster
 //	POST /v1/transfer?to={id}               transfers leadership
 //	POST /v1/abandon-genesis?gone={addr}    abandons the founding of a cluster when other founders are lost
