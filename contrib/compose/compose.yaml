@@ -7,7 +7,7 @@
 # There is no authentication, so the ports are open only to this machine.
 
 x-member: &member
-  image: ghcr.io/musterhq/muster:0.2.0
+  image: ghcr.io/musterhq/muster:0.3.0
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
