@@ -85,9 +85,12 @@ var memberAdvice = []adviceCase{
 		"muster remove": func(w *world) { w.follow("n1", "muster remove"); w.stopRemoved() },
 	}},
 	{"replaces_living:silent", "n1", func(w *world) {
-		namesakeOfN3("dead-after=5s")(w)
+		namesakeOfN3("dead-after=1h")(w)
+		w.run("n1", "pause") // so that the new node joins, but is not promoted
+		w.run("n1", "policy set dead-after=5s")
 		w.ready("n4")
 		w.run("n1", "policy set dead-after=1h")
+		w.run("n1", "resume")
 	}, steps{"muster remove": nil}},
 	{"voter_wiped", "n1", func(w *world) { slowSnapshotIn(w, three, "n3"); w.startEmpty("n3") }, steps{"wait": nil}},
 	{"kept_for_floor", "n1", func(w *world) {

@@ -130,6 +130,8 @@ func (s *stranger) Check(h wire.Hello, _ bool) *wire.Refusal {
 	return nil
 }
 
+// Control answers probes. As a founder, the stranger reports a genesis record that no release
+// can read.
 func (s *stranger) Control(_ context.Context, _ wire.Hello, req wire.Request) wire.Response {
 	if req.Probe != nil {
 		return wire.Response{Probe: &wire.ProbeReply{}}
