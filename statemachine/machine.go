@@ -27,7 +27,7 @@ type Result any
 // state directly, the machine has to synchronise those reads with Apply.
 //
 // An error from any method except Open stops the node, because a command that
-// failed can't be skipped.
+// failed can't be skipped. See [ErrDamaged] for damaged files.
 type Machine interface {
 	// Open loads the state from dir, an existing directory that only the
 	// machine uses. It returns the index up to which all entries are part of

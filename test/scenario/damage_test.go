@@ -340,7 +340,8 @@ func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {
 			undo := c.harm(c.files("n1", kind)[0], "truncate")
 			for range 10 { // as under a supervisor
 				_, err := c.TryStart("n1")
-				if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "put the file back") {
+				if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "put the file back") ||
+					!strings.Contains(err.Error(), "an empty data directory and --join-only") {
 					t.Fatalf("start with damaged %s: %v", kind, err)
 				}
 			}

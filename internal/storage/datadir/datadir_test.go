@@ -115,7 +115,7 @@ func TestRefusals(t *testing.T) {
 		says    []string
 	}{
 		{"foreign", func(fs *crashfs.FS) { _ = fs.WriteFile(path+"/base.db", nil) }, ErrForeign, []string{"base.db", path, "choose another directory"}},
-		{"identity gone", func(fs *crashfs.FS) { _ = fs.Remove(path + "/identity") }, ErrDamaged, []string{path + "/identity", `"log"`, "join again"}},
+		{"identity gone", func(fs *crashfs.FS) { _ = fs.Remove(path + "/identity") }, ErrDamaged, []string{path + "/identity", `"log"`, "the file is missing"}},
 		{"identity empty", func(fs *crashfs.FS) { _ = fs.WriteFile(path+"/identity", nil) }, ErrDamaged, []string{path + "/identity"}},
 		{"other node", func(fs *crashfs.FS) {}, ErrOtherNode, []string{`"a"`, `"b"`, path, "directory of its own"}},
 		{"in use", nil, ErrInUse, []string{path, "stop that node", "choose another directory"}},
