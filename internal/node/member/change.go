@@ -22,6 +22,8 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) {
 		reply(wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: "this node is in no cluster yet"})
 	case leader == m.cfg.Self.NodeID && len(c.Steps) == 1 && c.Steps[0].Op == wire.OpTransfer:
 		reply(m.TransferLeadership(c.Steps[0].Member.ID))
+	case leader == m.cfg.Self.NodeID && len(c.Steps) == 1 && c.Steps[0].Op == wire.OpRemove:
+		m.probeBeforeRemoval(c.Steps[0].Member.ID, func() { m.change(c, reply) })
 	case leader == m.cfg.Self.NodeID:
 		m.change(c, reply)
 	case leader == 0 || c.Forwarded:
@@ -42,6 +44,32 @@ func (m *Member) change(c wire.Change, reply func(wire.ChangeReply)) {
 	m.token++
 	m.changeReplies[m.token] = reply
 	m.rep.Change(m.token, c)
+}
+
+// probeBeforeRemoval checks which members respond now if the given member is a voter, and
+// then calls done. A member that has failed still counts as active for an election timeout.
+// A removal that relied on its vote would leave the cluster without a quorum.
+func (m *Member) probeBeforeRemoval(id cluster.NodeID, done func()) {
+	gone, _ := m.view.Membership.Known(id)
+	pending := 0
+	for _, o := range m.rep.Status().Members {
+		if gone.Role != cluster.Voter || !o.Active || o.ID == gone.ID || o.ID == m.cfg.Self.NodeID {
+			continue
+		}
+		pending++
+		probe := wire.Request{Probe: &wire.Probe{}}
+		m.call(m.view.Addr(o.Member), o.ID, probe, CallTimeout/2, func(_ wire.Response, _ wire.Hello, err error) {
+			if err != nil {
+				m.rep.Unreachable(o.ID)
+			}
+			if pending--; pending == 0 {
+				done()
+			}
+		})
+	}
+	if pending == 0 {
+		done()
+	}
 }
 
 // Forecast returns the membership changes that this leader plans; see
