@@ -43,6 +43,7 @@ func (s *Server) startBackground() {
 	}
 	if !s.cfg.NoDataComparison {
 		s.group.Go(func() { s.monitor.Run(s.background) })
+		s.group.Go(func() { s.every(s.cfg.electionTimeout()/4, s.resignIfDiffering) })
 	}
 	if check := s.cfg.CorruptCheck; check != (CorruptCheck{}) {
 		s.group.Go(func() {
@@ -72,6 +73,19 @@ func (s *Server) every(d time.Duration, f func()) {
 		case <-tick.C:
 			f()
 		}
+	}
+}
+
+// resignIfDiffering transfers leadership if this member's data differs from that of a majority.
+// New members copy the leader's data, so the wrong data could otherwise become the majority.
+func (s *Server) resignIfDiffering() {
+	if g := s.node.Glance(); g.Leader != g.Self || s.checkData() == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(s.background, s.cfg.RequestTimeout)
+	defer cancel()
+	if s.node.Transfer(ctx, 0) == nil {
+		s.log.Warn("this member has transferred leadership, because its data differs from that of the others")
 	}
 }
 

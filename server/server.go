@@ -183,7 +183,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	monitor.Log = s.log
 	s.background, s.endBackground = context.WithCancel(context.Background())
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
-	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log}
+	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log, CompareMembers: monitor.CompareNow}
 	s.leases = lessor.NewKeeper(lessor.Config{
 		Node: idleWhileMigrating{leaseNode{s.node}, store}, Store: store,
 		NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
@@ -194,6 +194,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 		Auth: auth, Leases: migratingLeases{s.leases, store}, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
+		CheckData: s.checkData,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(),
 	}

@@ -149,6 +149,10 @@ func (s *session) finish(ctx context.Context) error {
 	if err := s.checkDeadline(ctx); err != nil {
 		return err
 	}
+	// Only the leader's store is compared with etcd, but clients will read from every member.
+	if err := s.CompareMembers(ctx); err != nil {
+		return s.failFinish(ctx, s.began, err.Error())
+	}
 	var final record.Summary
 	err := runTogether(ctx, s.measure, s.follow, func(ctx context.Context) (err error) {
 		final, err = switchover{

@@ -35,6 +35,8 @@ type Migrator struct {
 	Node  Node
 	Store *kv.Store
 	Log   *slog.Logger
+	// CompareMembers returns an error if the members of this cluster hold different data.
+	CompareMembers func(context.Context) error
 
 	mu       sync.Mutex
 	progress Progress

@@ -142,6 +142,8 @@ func (m *Migrator) checkFinished(ctx context.Context, r *record.Record) (p Progr
 	case errors.Is(err, errDiffers):
 		p.Difference = err.Error()
 		m.recordDifference(ctx, r, err)
+	case err != nil && p.Verified && m.verified.Load() != etcd:
+		return m.checkFinished(ctx, r) // the leader has closed its connection, perhaps because etcd has changed
 	case err != nil:
 		return Progress{Problem: "can't read from etcd: " + err.Error()}
 	case !p.Verified && needsSource(r.Control):

@@ -44,6 +44,14 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 			return m.get("/health", &h) == nil && (h.Health == "false") == (m == bad)
 		})
 	}
+	out, code := muster(t, "snapshot", "save", filepath.Join(t.TempDir(), "db"), "--endpoint", bad.client)
+	if code == 0 || !strings.Contains(out, "from another member") {
+		t.Errorf("snapshot save: exit code %d: %s", code, out)
+	}
+	eventually(t, "n3 gives up leadership", func() bool {
+		muster(t, "transfer", bad.name, "--endpoint", ms[0].client)
+		return strings.Contains(bad.Output(), "has transferred leadership, because its data differs")
+	})
 	put(t, dial(t, ms[0]), "a", "2")
 	bad.discardData()
 	bad.start("--join-only")

@@ -92,3 +92,37 @@ func TestMigrationContinuesThroughRollingUpgrade(t *testing.T) {
 	ms[0].awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
 	put(t, dial(t, ms...), "k", "v")
 }
+
+// During a migration of 1e92715, a member could run cfc75f0 and take a write that the others refused.
+func TestMigrationDoesNotFinishWhileAMemberDiffers(t *testing.T) {
+	t.Parallel()
+	source, ms := migrationSource(t), founders(t, 3)
+	restart := func(m *member, binary string) {
+		m.Kill()
+		m.binary = binary
+		m.start("--election-timeout", "2s")
+	}
+	for _, m := range ms {
+		restart(m, testproc.Release("1e92715").Muster(t))
+	}
+	ready(t, ms...)
+	ms[0].awaitMigrate(0, "following", "--from", source.client)
+	ms[0].awaitMigrate(0, "yes, compared", "status")
+	bad := ms[2]
+	same(t, ms[0], bad)
+	bad.term()
+	restart(bad, testproc.Release("cfc75f0").Muster(t))
+	put(t, dial(t, bad), "k", "only here")
+	bad.term()
+	for _, m := range ms[:2] {
+		restart(m, testproc.Muster(t))
+	}
+	ready(t, ms[:2]...)
+	restart(bad, testproc.Muster(t))
+	ready(t, ms...)
+	same(t, ms[0], bad)
+	ms[0].awaitMigrate(1, "the data of n3 differs", "finish", "--stop-writes")
+	bad.discardData()
+	bad.start("--join-only")
+	ms[0].awaitMigrate(0, "yes, compared", "finish", "--stop-writes")
+}

@@ -115,6 +115,9 @@ type Config struct {
 	Auth            Authentication
 	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].
 	MaxTxnOps int
+
+	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
+	CheckData func() error
 }
 
 // Server implements etcd's services. Its methods may be called concurrently.

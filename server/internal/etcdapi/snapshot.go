@@ -41,6 +41,11 @@ func newSnapshotLimit(bytesPerSecond int64) *rate.Limiter {
 // member at the time of the request, as a database of etcd, followed by
 // its SHA-256.
 func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
+	if s.cfg.CheckData != nil {
+		if err := s.cfg.CheckData(); err != nil {
+			return status.Errorf(codes.FailedPrecondition, "muster: %v; take the snapshot from another member", err)
+		}
+	}
 	select {
 	case s.snapshots <- struct{}{}:
 	default:

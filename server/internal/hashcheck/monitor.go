@@ -46,7 +46,8 @@ type Monitor struct {
 	}
 	Log *slog.Logger
 
-	hashTime time.Duration // of the previous comparison; used by Run only
+	comparing sync.Mutex    // held during a comparison
+	hashTime  time.Duration // of the previous comparison; guarded by comparing
 
 	mu          sync.Mutex
 	next        time.Time // before this time, this member doesn't compare
@@ -95,8 +96,21 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
+// CompareNow compares the members that respond, and returns an error if any are known to differ.
+func (m *Monitor) CompareNow(ctx context.Context) error {
+	if len(m.Node.Status().Members) > 1 {
+		m.compare(ctx)
+	}
+	if why := m.Why(); len(why) > 0 {
+		return fmt.Errorf("%s; %s", why[0].Text, why[0].WayOut)
+	}
+	return nil
+}
+
 // compare compares all members once, and tells them the result.
 func (m *Monitor) compare(ctx context.Context) {
+	m.comparing.Lock()
+	defer m.comparing.Unlock()
 	c := Checker{Node: m.Node, Store: m.Store, Retry: 50 * time.Millisecond, skipSlow: true}
 	var r report
 	var err error
