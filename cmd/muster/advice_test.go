@@ -240,7 +240,7 @@ var followedElsewhere = map[string]string{
 	"test/process TestJoinNeedsApproval":                       "not_approved:self",
 	"test/process TestUpgradeKeepsJoiningOpen":                 "join_open",
 	"test/scenario TestMajorityWithDamagedSnapshots":           "damage_needs_snapshot",
-	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":     "damage_needs_quorum",
+	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":     "damage_needs_quorum peer_damaged",
 	"test/scenario TestOnlyMemberKeepsTheLastCopy":             "data_damaged",
 	"test/scenario TestAnyDamageHeals":                         "data_damaged:repairable damage_repairing",
 	"test/scenario TestDamageIsNotSent":                        "damage_repaired",

@@ -89,6 +89,8 @@ func linkProblem(s *State, p Peer) string {
 		return "peer_moving"
 	case p.Refusal.Code == wire.RefusedMoving:
 		return "peer_moving:self"
+	case p.Refusal.Code == wire.RefusedRepairing:
+		return "peer_damaged"
 	case p.Refusal.Code.Temporary():
 		return "peer_joining"
 	case p.OwnRefusal:

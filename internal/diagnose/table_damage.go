@@ -11,7 +11,10 @@ var damageRows = []row{
 		"members admits it under a new identity: {progress}",
 		"start the other members; if a majority is lost or damaged, stop the intact member with the most data, run " +
 			"`muster recover force-new --data-dir DIR --cluster {cluster name}` on it, and start it; this node then " +
-			"joins by itself, and writes that the intact member lacks are lost"},
+			"joins it, and writes that the intact member lacks are lost; if no member is intact, restore a backup " +
+			"with `muster restore`"},
+	{"peer_damaged", "{node} has damaged data, and takes no part until that is repaired",
+		"run `muster why` at {name}, which says what the repair needs"},
 	{"damage_repaired", "{repair}, {time} ago; the damage was: {error}",
 		"look for disk errors in the system's log; this notice ends after ten minutes"},
 }

@@ -42,7 +42,7 @@ func (h *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 	}
 	switch {
 	case forMember:
-		return &wire.Refusal{Code: wire.RefusedNotMember, Reason: busyRepairing}
+		return &wire.Refusal{Code: wire.RefusedRepairing, Reason: busyRepairing}
 	case !inbound && !ours:
 		return &wire.Refusal{Code: wire.RefusedUnknown, Reason: "it is not a working member of this node's cluster"}
 	}

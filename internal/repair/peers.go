@@ -163,6 +163,10 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
 			return true, r.disk.replaceIdentity(id, joined)
 		}
+		if joined != nil && joined.Code == "not_approved" {
+			r.cfg.Report(diagnose.Reason("not_approved:self", "cluster", r.clusterID, "cause", joined.Reason))
+			return false, nil
+		}
 		notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 	}
 	r.report("damage_needs_quorum", notes...)
@@ -261,8 +265,8 @@ func (r *remote) fetch(ctx context.Context, addr string) error {
 	})
 }
 
-// join asks the member at addr to add the new identity. It returns the response once that change
-// is committed.
+// join asks the member at addr to add the new identity. The error is nil once that change is
+// committed. If the cluster has declined, join returns its response too.
 func (r *remote) join(ctx context.Context, addr string) (*wire.JoinReply, error) {
 	self := r.successor.Self
 	resp, err := call(ctx, r.asSuccessor, addr, wire.Request{Join: &wire.Join{Self: self, Cluster: r.successor.Cluster}})
@@ -272,7 +276,7 @@ func (r *remote) join(ctx context.Context, addr string) (*wire.JoinReply, error)
 	case resp.Nack != nil:
 		return nil, resp.Nack
 	case j != nil && j.Status != wire.JoinDone:
-		return nil, errors.New(j.Reason)
+		return j, errors.New(j.Reason)
 	case j != nil && j.Membership != nil && j.Membership.ID == r.clusterID:
 		if _, ok := j.Membership.Member(self.NodeID); ok {
 			return j, nil

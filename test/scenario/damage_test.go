@@ -322,6 +322,7 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 			c.Start("n1")
 			time.Sleep(10 * time.Second) // virtual time
 			c.wantWhy("n1", "damage_needs_quorum", "no leader")
+			c.wantWhy("n3", "peer_damaged", "n1")
 			if _, err := c.Member("n1").Propose(t.Context(), []byte("x")); !errors.Is(err, muster.ErrNotMember) {
 				t.Errorf("Propose: %v, want %v", err, muster.ErrNotMember)
 			}
@@ -329,6 +330,29 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 			c.heal()
 		})
 	}
+}
+
+// A re-formed cluster has forgotten the address of a damaged member, which then needs approval.
+func TestDamagedMemberAsksForApproval(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := &stores{t: t, rand: rand.New(rand.NewPCG(1, 0))}
+		c.Cluster = startCluster(t, mustertest.Options{
+			Machine: newStore,
+			Config:  func(_ string, cfg *muster.Config) { cfg.Confidential = func() bool { return true } },
+		})
+		c.write(1)
+		c.Crash()
+		c.harm(c.files("n1", "state")[0], "truncate")
+		if _, err := muster.ForceNew(c.Dir("n3"), muster.ForceNewOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		c.Start("n1", "n3")
+		c.Until(t.Context(), "n1 asks for approval", func() bool { return why(c.Member("n1"), "not_approved") })
+		if _, err := c.Member("n3").Announce(t.Context(), []string{"http://" + mustertest.Addr("n1")}, false); err != nil {
+			t.Fatal(err)
+		}
+		c.Ready(t.Context())
+	})
 }
 
 func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {

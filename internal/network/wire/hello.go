@@ -129,6 +129,7 @@ const (
 	RefusedCopy        RefusalCode = "copied_disk"    // both run on copies of the same disk
 	RefusedRolledBack  RefusalCode = "rolled_back"    // the node runs on a copy or an old backup of its disk; it must end
 	RefusedMoving      RefusalCode = "moving"         // the node has a new address, and the old one is being checked
+	RefusedRepairing   RefusalCode = "repairing"      // the acceptor waits for a repair of its data directory
 	RefusedBusy        RefusalCode = "busy"
 	RefusedMalformed   RefusalCode = "malformed"
 
@@ -150,8 +151,10 @@ const (
 )
 
 // Temporary reports whether the refusal is expected to end soon by itself, because one side
-// has not heard yet that a node was added or has moved.
-func (c RefusalCode) Temporary() bool { return c == RefusedNotMember || c == RefusedMoving }
+// has not heard yet that a node was added or has moved, or is repairing its data.
+func (c RefusalCode) Temporary() bool {
+	return c == RefusedNotMember || c == RefusedMoving || c == RefusedRepairing
+}
 
 // TLS reports whether the connection failed because of TLS.
 func (c RefusalCode) TLS() bool { return strings.HasPrefix(string(c), "tls_") }
