@@ -106,6 +106,7 @@ func TestUpgradeKeepsJoiningOpen(t *testing.T) {
 	eventually(t, "n1 logs the warning", func() bool { return strings.Contains(n1.Output(), "join=approved") })
 
 	commandAsRoot(t, n1, "policy set join=approved")
+	commandAsRoot(t, n1, "policy set join=") // the default is now that of a new cluster
 	n2.Kill()
 	eventually(t, "the warning ends", func() bool { return !strings.Contains(n1.why(), "join_open") })
 	awaitAdvice(t, "not_approved", startJoining(t, "n3", n1))

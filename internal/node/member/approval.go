@@ -127,15 +127,18 @@ func (m *Member) openSinceUpgrade(all *cluster.Membership) bool {
 	return leader != 0 && (m.approvals.warned || applied == committed)
 }
 
-// updateJoinDefault sets State.ApprovalByDefault if the cluster is new, or if its data is
-// not confidential now. Otherwise it warns once that any node may join.
+// updateJoinDefault sets State.ApprovalByDefault if the cluster is new, if its data is not
+// confidential now, or if an operator has asked for approval. Otherwise it warns once that
+// any node may join.
 func (m *Member) updateJoinDefault() {
 	if m.state.ApprovalByDefault || m.cfg.Confidential == nil {
 		return
 	}
 	_, term := m.rep.Leader()
 	switch {
-	case m.state.Founded && term == GenesisTerm, m.rep.LeadsUpToDate() && !m.confidential():
+	case m.state.Founded && term == GenesisTerm,
+		m.rep.LeadsUpToDate() && !m.confidential(),
+		m.view.Membership.Policy.Join == cluster.JoinApproved:
 		m.saveApprovalByDefault()
 	case !m.approvals.warned && m.openSinceUpgrade(&m.view.Membership):
 		m.approvals.warned = true
