@@ -102,6 +102,10 @@ func (s *starting) start() (*Node, error) {
 		return nil, err
 	}
 	s.closers = append(s.closers, s.disk)
+	if s.disk.TornLog {
+		cfg.Logger.Warn("the log ended in an incomplete record, which was dropped; that is normal after a crash during a write",
+			"last_index", s.disk.Log.LastIndex())
+	}
 	if cfg.PinFile != "" {
 		if s.disk.Pin, err = datadir.OpenPin(s.fs, cfg.PinFile); err != nil {
 			return nil, err
