@@ -242,7 +242,7 @@ groups:
 
       - alert: MusterDamageRepaired
         expr: |
-          max without (code) (muster_why{job=~".*muster.*", code="damage_repaired"}) > 0
+          max by (cluster, namespace, job, instance) (muster_why{job=~".*muster.*", code="damage_repaired"}) > 0
         for: 1m
         labels:
           severity: warning
@@ -255,7 +255,7 @@ groups:
 
       - alert: MusterDamageNotRepaired
         expr: |
-          max without (code) (muster_why{job=~".*muster.*", code=~"damage_repairing|damage_needs_snapshot|damage_needs_quorum"}) > 0
+          max by (cluster, namespace, job, instance) (muster_why{job=~".*muster.*", code=~"damage_repairing|damage_needs_snapshot|damage_needs_quorum"}) > 0
         for: 5m
         labels:
           severity: critical
