@@ -73,7 +73,7 @@ var allowed = []struct {
 	{6, "internal/repair", "cluster discovery event statemachine internal/diagnose internal/network/transport internal/network/wire internal/node/member internal/storage/damage internal/storage/datadir internal/storage/fsys internal/storage/raftlog internal/storage/snapshot"},
 	{6, "internal/node", "internal/storage/damage internal/storage/datadir internal/storage/fsys cluster discovery event statemachine internal/timeline internal/storage/diskio internal/network/wire internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/replica internal/node/member internal/diagnose"},
 
-	{6, "internal/storage/recovery", "cluster internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/replica internal/node/member internal/storage/fsys"},
+	{6, "internal/storage/recovery", "internal/storage/damage cluster internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/replica internal/node/member internal/storage/fsys"},
 
 	{7, "internal/testkit/sim", "cluster event statemachine kv internal/lessor internal/testkit/crashfs internal/testkit/history internal/network/wire internal/storage/fsys internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/core/formation internal/core/membership internal/core/replica internal/node/member internal/storage/recovery"},
 

@@ -434,3 +434,20 @@ func TestRepairInterruptedAtEachStep(t *testing.T) {
 		})
 	}
 }
+
+// Without its newest segment the log is still valid, but may lack a vote.
+func TestLostSegmentIsNoticedAfterInspect(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startStores(t, 3, 1, scrubInterval)
+		c.Crash()
+		c.Start("n1")
+		c.Crash("n1")
+		c.harm(slices.Max(c.files("n1", logSegments)), "delete")
+		if _, err := muster.Inspect(c.Dir("n1")); !errors.Is(err, muster.ErrData) {
+			t.Errorf("Inspect: %v, want %v", err, muster.ErrData)
+		}
+		c.Start()
+		c.heal()
+		c.wantWhy("n1", "damage_repaired", "new identity")
+	})
+}

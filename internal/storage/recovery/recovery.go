@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -140,7 +141,10 @@ func open(path string, opt Options) (*stopped, error) {
 func (p *stopped) read() error {
 	id := p.dir.Identity()
 	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: id.Name}
-	var err error
+	err := p.checkLogComplete()
+	if err != nil {
+		return err
+	}
 	if p.log, err = raftlog.Open(p.dir.LogPath(), raftlog.Options{FS: p.dir.FS()}); err != nil {
 		return fmt.Errorf("open log: %w", err)
 	}
@@ -149,6 +153,20 @@ func (p *stopped) read() error {
 		return fmt.Errorf("open snapshots: %w", err)
 	}
 	p.held, err = member.Recover(p.self, p.log, snapshots, p.dir)
+	return err
+}
+
+// checkLogComplete returns an error if the end of the log is known to be lost. Opening the log would
+// create a new segment, which would hide a missing one from the member's next start.
+func (p *stopped) checkLogComplete() error {
+	journal, err := damage.Open(p.dir)
+	if err != nil {
+		return err
+	}
+	newest, err := raftlog.NewestSegment(p.dir.FS(), p.dir.LogPath())
+	if r := journal.Record(); err == nil && (newest < r.Segment || r.Repair.LogIncomplete) {
+		return fmt.Errorf("%w: take another member's directory", member.ErrLogIncomplete)
+	}
 	return err
 }
 
