@@ -246,7 +246,7 @@ func TestRefusals(t *testing.T) {
 		check(t, transfer(src, dst, nil, SendOptions{}, nil), RefusedNoSpace, ErrNoSpace, "1000 are free")
 	})
 	t.Run("bad manifest", func(t *testing.T) {
-		evil := *src
+		evil := Snapshot{Meta: src.Meta, Files: src.Files, disk: src.disk, dir: src.dir}
 		evil.Files = append([]File{{Path: "../../evil"}}, evil.Files...)
 		check(t, transfer(&evil, openStore(t, crashfs.New(), "/to"), nil, SendOptions{}, nil), RefusedInvalid, ErrInvalid, "evil")
 	})
