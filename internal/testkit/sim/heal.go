@@ -133,7 +133,7 @@ func (w *World) settled() string {
 		return "the configuration is joint"
 	case s.Applied != s.Last || s.Applied != w.checker.committed():
 		return fmt.Sprintf("%s leads with %d applied, %d in its log, %d committed", l, s.Applied, s.Last, w.checker.committed())
-	case w.ops.waiting() > 0:
+	case w.ops.waiting() > 0, slices.ContainsFunc(w.ops.requests, (*request).mayBeQueued):
 		return "an operator waits for an answer"
 	case l.leaseKeeper != nil && l.leaseKeeper.l.Term() != s.Term:
 		return fmt.Sprintf("%s leads, and has not taken the leases over", l)

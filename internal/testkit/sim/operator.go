@@ -24,11 +24,16 @@ type request struct {
 	what  string
 	c     wire.Change
 	until instant
+	sent  instant // of the last attempt
 	over  bool
 }
 
 // open reports whether the operator still waits for a response.
 func (r *request) open() bool { return !r.over && r.p.alive() }
+
+// mayBeQueued reports whether the leader may still work on the request. That is possible even
+// if the member that forwarded it has ended.
+func (r *request) mayBeQueued() bool { return !r.over && r.o.w.now < r.sent+5*second }
 
 // waiting returns the number of open requests.
 func (o *operators) waiting() (n int) {
@@ -63,6 +68,7 @@ func (r *request) try() {
 		r.over = true
 		return
 	}
+	r.sent = r.o.w.now
 	answered := false
 	answer := func(x wire.ChangeReply) {
 		if !answered && r.open() {
