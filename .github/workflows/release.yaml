@@ -24,7 +24,7 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: stable
-      - run: .ci/run # skips the tests that need root on Debian
+      - run: SEEDS=10000 .ci/run # skips the tests that need root on Debian
 
   release:
     needs: test

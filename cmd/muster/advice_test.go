@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 // adviceCase is a situation in which muster gives advice, with the steps that the advice names.
@@ -36,7 +37,10 @@ func adviceCases() []adviceCase {
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
 // be gone, and all nodes must serve the data that the cluster had.
 func TestAdviceEndsTheWait(t *testing.T) {
-	for _, c := range adviceCases() {
+	for i, c := range adviceCases() {
+		if race.Enabled && i%4 != 0 {
+			continue // all cases together take five minutes with the race detector
+		}
 		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
 			t.Run(strings.Fields(c.keys)[0]+"/"+words, func(t *testing.T) {
 				t.Parallel()
