@@ -207,7 +207,7 @@ metadata:
     app.kubernetes.io/name: muster
     app.kubernetes.io/instance: "muster"
   annotations:
-    checksum/pod-template: "5404f2a869317db882c3159b322be711fc280a457a7bd345baf1527a2d209856"
+    checksum/pod-template: "fac4f417309f2606ad75763f56cc441974198c56e7f2a9da198e6abeb746b7d7"
 spec:
   replicas: 3
   serviceName: muster-headless
