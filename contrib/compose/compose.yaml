@@ -12,13 +12,6 @@ x-member: &member
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
   restart: unless-stopped
-  # Healthy means ready for clients. Delete this check for Docker Swarm, where members can
-  # find each other only after they are healthy.
-  healthcheck:
-    test: [CMD, muster, healthcheck]
-    interval: 5s
-    timeout: 5s
-    start_period: 1m
   environment:
     MUSTER_SEEDS: m1:2380,m2:2380,m3:2380
     MUSTER_LISTEN: 0.0.0.0:2379
