@@ -24,7 +24,9 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: stable
-      - run: SEEDS=10000 .ci/run # skips the tests that need root on Debian
+      - run: .ci/run # skips the tests that need root on Debian
+        env:
+          SEEDS: 10000
 
   release:
     needs: test
