@@ -15,7 +15,7 @@ import (
 // plan runs regularly on a leader, and starts the next change that package membership
 // plans.
 func (r *Replica) plan() {
-	if r.termStart == 0 || r.applied < r.termStart {
+	if !r.LeadsUpToDate() {
 		return
 	}
 	state := r.clusterState()
@@ -55,7 +55,7 @@ func (r *Replica) policy() membership.Policy {
 // [membership.Forecast]. Other members return ErrNotLeader, because only the leader
 // knows the state of all members.
 func (r *Replica) Forecast(suppose string) (event.Forecast, error) {
-	if r.termStart == 0 || r.applied < r.termStart {
+	if !r.LeadsUpToDate() {
 		return event.Forecast{}, ErrNotLeader
 	}
 	return membership.Forecast(r.clusterState(), r.effectivePolicy(), r.cfg.Tick, suppose)

@@ -131,7 +131,7 @@ func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire
 // leader has to make that change. The steps are planned here, because the next leader
 // doesn't know at first which learners are ready.
 func (r *Replica) StandDown() []wire.Step {
-	if r.termStart == 0 || r.applied < r.termStart {
+	if !r.LeadsUpToDate() {
 		return nil
 	}
 	seen := r.plannerState()
