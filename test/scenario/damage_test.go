@@ -312,23 +312,38 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 			c.Restart("n1")
 			c.write(1) // needs the old vote of n1
 			c.Start("n2")
+			// If n3 still led when n1 asked to join, that request may now be committed.
+			for _, m := range c.Leader(c.t.Context()).Status().Members {
+				if m.Name == "n1" && m.ID != c.Member("n1").Status().Self.ID {
+					c.wantWhy("n3", "other_node_there", "earlier data directory")
+					if err := c.Member("n3").Remove(c.t.Context(), m.ID); err != nil {
+						c.t.Fatal(err)
+					}
+				}
+			}
 		},
 	}
 	for name, step := range steps {
-		subtestInVirtualTime(t, name, func(t *testing.T) {
-			c := startStores(t, 3, 1, scrubInterval)
-			c.Crash("n1", "n2")
-			undo := c.flip("n1", logSegments)
-			c.Start("n1")
-			time.Sleep(10 * time.Second) // virtual time
-			c.wantWhy("n1", "damage_needs_quorum", "no leader")
-			c.wantWhy("n3", "peer_damaged", "n1")
-			if _, err := c.Member("n1").Propose(t.Context(), []byte("x")); !errors.Is(err, muster.ErrNotMember) {
-				t.Errorf("Propose: %v, want %v", err, muster.ErrNotMember)
-			}
-			step(c, undo)
-			c.heal()
-		})
+		for _, leader := range []string{"n1", "n2", "n3"} {
+			subtestInVirtualTime(t, name+"/leader "+leader, func(t *testing.T) {
+				c := startStores(t, 3, 1, scrubInterval)
+				if err := c.Leader(t.Context()).Transfer(t.Context(), c.Member(leader).Status().Self.ID); err != nil {
+					t.Fatal(err)
+				}
+				c.write(1)
+				c.Crash("n1", "n2")
+				undo := c.flip("n1", logSegments)
+				c.Start("n1")
+				time.Sleep(10 * time.Second) // virtual time
+				c.wantWhy("n1", "damage_needs_quorum", "no leader")
+				c.wantWhy("n3", "peer_damaged", "n1")
+				if _, err := c.Member("n1").Propose(t.Context(), []byte("x")); !errors.Is(err, muster.ErrNotMember) {
+					t.Errorf("Propose: %v, want %v", err, muster.ErrNotMember)
+				}
+				step(c, undo)
+				c.heal()
+			})
+		}
 	}
 }
 
