@@ -51,7 +51,7 @@ type applier struct {
 // and roles into memory. Nothing may have been applied to d since it was opened.
 func (a *applier) attach(d *database) error {
 	a.database = d
-	a.view = view{Reader: mvcc.Reader{DB: d.db}, uncommitted: &a.pending}
+	a.view = view{Reader: mvcc.Reader{DB: d.db}, uncommitted: &a.pending, memory: unlimited()}
 	a.disk = mvcc.Reader{DB: d.db, OnDisk: true}
 	a.recent = newRecent(d.state.Load().applied)
 	return errors.Join(a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d), a.loadMigration(d))

@@ -62,7 +62,7 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	}{}
 	resp := &reply.RangeResponse
 	resp.Header, reply.header.Revision = &reply.header, v.rev
-	c := collector{ctx: ctx, req: r, max: fetchLimit(r), budget: v.replyBudget(r)}
+	c := collector{ctx: ctx, req: r, max: fetchLimit(r), budget: v.replyBudget(r), memory: &v.memory}
 	if err := v.scan(mvcc.SpanOf(r.GetKey(), r.GetRangeEnd()), rev, c.visit); err != nil {
 		return nil, err
 	}
@@ -121,6 +121,8 @@ type collector struct {
 	slab  []mvccpb.KeyValue
 	bytes arena
 
+	memory *allowance
+	found  int64  // keys that belong in kvs
 	budget *int64 // bytes of keys and values that still fit into the reply; nil: unlimited
 }
 
@@ -131,7 +133,7 @@ func (c *collector) visit(found mvcc.Change) (bool, error) {
 		}
 	}
 	c.count++
-	if c.req.GetCountOnly() || c.max > 0 && int64(len(c.kvs)) >= c.max || !passes(c.req, &found) {
+	if c.req.GetCountOnly() || c.max > 0 && c.found >= c.max || !passes(c.req, &found) {
 		return true, nil
 	}
 	if c.budget != nil {
@@ -139,7 +141,14 @@ func (c *collector) visit(found mvcc.Change) (bool, error) {
 			return false, ErrAnswerTooLarge
 		}
 	}
-	c.keep(&found)
+	c.found++
+	size := kvMemory + len(found.Key)
+	if !c.req.GetKeysOnly() || c.req.GetSortTarget() == pb.RangeRequest_VALUE {
+		size += len(found.Value)
+	}
+	if c.memory.take(size) {
+		c.keep(&found)
+	}
 	return true, nil
 }
 

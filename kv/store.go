@@ -1,9 +1,11 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -182,25 +184,44 @@ func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemach
 // request must have passed [Check]. The errors are [ErrFutureRev], [ErrCompacted],
 // [ErrClosed], and those of ctx and of the disk.
 func (s *Store) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return s.RangeWithin(ctx, r, math.MaxInt64)
+}
+
+// RangeWithin is like [Store.Range], but allocates at most about maxBytes. If the request
+// needs more, it returns a [*SizeError].
+func (s *Store) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	var resp *pb.RangeResponse
 	err := s.read(func(v *view) (err error) {
+		v.memory.limit = maxBytes
 		resp, err = v.rangeKeys(ctx, r)
+		if err == nil && v.memory.exceeded() {
+			resp = nil
+			return v.memory.err() // not counted, because the caller repeats the request
+		}
+		s.counters.ranges.Add(1)
 		return err
 	})
-	s.counters.ranges.Add(1)
 	return resp, err
 }
 
 // ReadTxn executes a transaction without puts and deletes as of one revision,
 // concurrently with Apply. The errors are those of Range.
 func (s *Store) ReadTxn(ctx context.Context, t *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return s.ReadTxnWithin(ctx, t, math.MaxInt64)
+}
+
+// ReadTxnWithin is like [Store.ReadTxn], but allocates at most about maxBytes. If the
+// request needs more, it returns a [*SizeError].
+func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
 	var resp *pb.TxnResponse
 	err := s.read(func(v *view) error {
+		v.memory.limit = maxBytes
 		b, err := v.chooseBranch(t)
 		if err != nil {
 			return err
 		}
-		if resp, err = v.readTxn(ctx, b); err != nil {
+		resp, err = v.readTxn(ctx, b)
+		if err = cmp.Or(err, v.memory.err()); err != nil {
 			return err
 		}
 		resp.Header.Revision = v.rev

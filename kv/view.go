@@ -17,6 +17,7 @@ type view struct {
 	rev            int64    // newest main revision to read
 	compacted      int64    // lower revisions can't be read
 	replyBytesLeft int64    // bytes of keys and values that still fit into the reply
+	memory         allowance
 }
 
 // views is a pool of view objects, which lets reads reuse their buffers.
@@ -28,7 +29,7 @@ func readView(h dbHandle) *view {
 	v, st := views.Get().(*view), h.state.Load()
 	*v = view{
 		Reader: mvcc.Reader{DB: h.db, Buffers: v.Buffers},
-		handle: h, rev: st.current, compacted: st.compacted, replyBytesLeft: maxReplyBytes,
+		handle: h, rev: st.current, compacted: st.compacted, replyBytesLeft: maxReplyBytes, memory: unlimited(),
 	}
 	return v
 }
