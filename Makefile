@@ -118,7 +118,7 @@ module: ## use muster from a module of its own, as programs that import it do
 
 .PHONY: bench-test
 bench-test: ## build and test the benchmarks' own code
-	cd bench && $(GO) build ./... && $(GO) test ./...
+	cd bench && $(GO) build ./... && $(GO) test -count 1 ./...
 
 .PHONY: compat
 compat: ## hold muster to a real etcd: the tests of test/etcd

@@ -11,8 +11,12 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// build builds the programs that were not given as flags. etcd is built in a module
-// of its own, etcdserver, with exactly the dependencies of its release.
+// buildEtcd builds etcd in a module of its own, with exactly the dependencies of its release.
+func buildEtcd(ctx context.Context, module, out string) error {
+	return testproc.Build(ctx, module, out, "go.etcd.io/etcd/server/v3")
+}
+
+// build builds the programs that were not given as flags.
 func (s *settings) build(ctx context.Context, dir string) error {
 	list := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/musterhq/muster/bench")
 	list.Stderr = os.Stderr
@@ -30,7 +34,7 @@ func (s *settings) build(ctx context.Context, dir string) error {
 		}
 		fmt.Fprintf(os.Stderr, "building %s\n", name)
 		out := filepath.Join(dir, name)
-		if err := testproc.Build(ctx, filepath.Join(strings.TrimSpace(string(root)), sys.module), out, sys.pkg); err != nil {
+		if err := sys.build(ctx, filepath.Join(strings.TrimSpace(string(root)), sys.module), out); err != nil {
 			return err
 		}
 		s.binaries[name] = out

@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -24,7 +27,7 @@ const (
 
 // withServers starts the members of a system with empty directories, calls f, and
 // stops them.
-func (s settings) withServers(ctx context.Context, dir, system string, f func(*servers, []*clientv3.Client) error) (err error) {
+func (s settings) withServers(ctx context.Context, dir, system string, c cluster, f func(*servers, []*clientv3.Client) error) (err error) {
 	sys, err := systemOf(system)
 	if err != nil {
 		return err
@@ -34,7 +37,11 @@ func (s settings) withServers(ctx context.Context, dir, system string, f func(*s
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(cellDir)) }()
-	srv, err := startServers(sys, s.binaries[sys.name], cellDir)
+	var flags []string
+	if s.profileDir != "" {
+		flags = append(flags, "--enable-pprof")
+	}
+	srv, err := startServers(sys, c, s.binaries[sys.name], cellDir, flags...)
 	if err != nil {
 		return err
 	}
@@ -59,9 +66,13 @@ func (s settings) window(ctx context.Context, srv *servers, probes []*clientv3.C
 	if err != nil {
 		return err
 	}
+	r := &rig{settings: s, conns: conns, value: randomValue(s.valueBytes)}
+	if l.run != nil {
+		return l.run(ctx, r, srv, sample)
+	}
 	ready, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	j, err := l.start(ready, &rig{settings: s, conns: conns, value: randomValue(s.valueBytes)}, sample.Clients)
+	j, err := l.start(ready, r, sample.Clients)
 	if err != nil {
 		return fmt.Errorf("prepare the load: %w", err)
 	}
@@ -124,6 +135,13 @@ func dial(to []*testproc.Member) ([]*clientv3.Client, error) {
 		clients = append(clients, c)
 	}
 	return clients, nil
+}
+
+// dialWithoutRetries returns a connection that sends each request once. etcd's client would
+// hide failures, and add its backoff to the latency.
+func dialWithoutRetries(m *testproc.Member) (*grpc.ClientConn, error) {
+	return grpc.NewClient(m.Client, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 }
 
 func closeAll(clients []*clientv3.Client) {

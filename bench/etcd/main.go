@@ -1,4 +1,4 @@
-// Etcd compares muster, the server, with etcd: three members of each as
+// Etcd compares muster, the server, with etcd: one or three members of each as
 // processes on loopback, every write synced, driven by etcd's own Go client.
 //
 // See ../README.md for how to read what it prints.
@@ -43,6 +43,14 @@ type settings struct {
 	dataDir          string
 	binaries         map[string]string // by system; empty: built
 	json             bool
+
+	sizes      []int // numbers of keys in the suite costs
+	values     int
+	readTime   time.Duration
+	profileDir string
+	listers    int
+	maxMemory  int64 // MiB
+	kills      int
 }
 
 // The values of the flag -to.
@@ -53,9 +61,9 @@ const (
 
 func parse(args []string) (settings, error) {
 	var s settings
-	var only, load, names, targets, clients, etcd, muster string
+	var only, load, names, targets, clients, sizes, etcd, muster string
 	f := flag.NewFlagSet("bench-etcd", flag.ContinueOnError)
-	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory", "`suites` to run, separated by commas")
+	f.StringVar(&only, "only", "puts,reads,txn,watch,lease,memory,costs,lists,failover", "`suites` to run, separated by commas")
 	f.StringVar(&load, "load", "", "run only the loads whose names contain this `text`")
 	f.StringVar(&names, "systems", "etcd,muster", "`systems` to measure, in the order of the table")
 	f.StringVar(&targets, "to", toLeader+","+toAll, "members that the clients connect to: leader (puts and keep-alives only), all")
@@ -66,16 +74,29 @@ func parse(args []string) (settings, error) {
 	f.IntVar(&s.keys, "keys", 1_000_000, "number of different keys that the puts choose from")
 	f.DurationVar(&s.warmUp, "warmup", 2*time.Second, "duration of the warm-up before each measurement")
 	f.DurationVar(&s.duration, "duration", 5*time.Second, "duration of one measurement")
-	f.DurationVar(&s.limit, "timeout", time.Hour, "time limit for the whole run")
+	f.DurationVar(&s.limit, "timeout", 2*time.Hour, "time limit for the whole run")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
 	f.StringVar(&etcd, "etcd", "", "`program` to run as etcd (default: built from the pinned module)")
-	f.StringVar(&muster, "muster", "", "`program` to run as muster (default: built from this tree)")
+	f.StringVar(&muster, "muster", "", "`program` to run as muster (default: built from this tree, as a release is)")
 	f.BoolVar(&s.json, "json", false, "print every sample as JSON instead of the table")
+	f.StringVar(&sizes, "sizes", "20000,200000", "costs: `numbers` of keys, in multiples of 1000; the queue has half as many deletes")
+	f.IntVar(&s.values, "values", 500, "costs: number of values of 1 MB")
+	f.DurationVar(&s.readTime, "read-time", 500*time.Millisecond, "costs: how long a read is repeated, after a warm-up of the same duration")
+	f.StringVar(&s.profileDir, "profile", "", "costs: write a CPU profile of the server during each measurement to this `directory`")
+	f.IntVar(&s.listers, "lists", 100, "lists: number of concurrent lists")
+	f.Int64Var(&s.maxMemory, "max-memory", 4096, "lists: resident memory in `MiB` above which a server is killed")
+	f.IntVar(&s.kills, "kills", 20, "failover: how often the leader is killed")
 	if err := f.Parse(args); err != nil {
 		return s, err
 	}
 	var err error
-	if s.suites, err = suitesOf(only); err != nil {
+	if s.clients, err = multiples(clients, 1); err != nil {
+		return s, fmt.Errorf("-clients: %w", err)
+	}
+	if s.sizes, err = multiples(sizes, namespaceKeys); err != nil {
+		return s, fmt.Errorf("-sizes: %w", err)
+	}
+	if s.suites, err = suitesOf(s.allSuites(), only); err != nil {
 		return s, err
 	}
 	if s.suites = filterLoads(s.suites, load); len(s.suites) == 0 {
@@ -93,17 +114,25 @@ func parse(args []string) (settings, error) {
 			return s, fmt.Errorf("-to: %q is neither %s nor %s", t, toLeader, toAll)
 		}
 	}
-	for n := range strings.SplitSeq(clients, ",") {
-		i, err := strconv.Atoi(n)
-		if err != nil || i < 1 {
-			return s, fmt.Errorf("-clients: %q is not a positive number", n)
-		}
-		s.clients = append(s.clients, i)
-	}
-	if s.conns < 1 || s.keys < 1 || s.rounds < 1 {
-		return s, errors.New("-conns, -keys and -rounds: want at least 1")
+	if min(s.conns, s.keys, s.rounds, s.values, s.listers, s.kills) < 1 || s.maxMemory < 1 {
+		return s, errors.New("-conns, -keys, -rounds, -values, -lists, -kills and -max-memory: want at least 1")
 	}
 	return s, nil
+}
+
+// multiples parses a list of positive multiples of unit, separated by commas.
+func multiples(list string, unit int) (numbers []int, err error) {
+	for text := range strings.SplitSeq(list, ",") {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 1 {
+			return nil, fmt.Errorf("%q is not a positive number", text)
+		}
+		if n%unit != 0 {
+			return nil, fmt.Errorf("%d is not a multiple of %d", n, unit)
+		}
+		numbers = append(numbers, n)
+	}
+	return numbers, nil
 }
 
 func run(ctx context.Context, args []string) error {
@@ -121,8 +150,7 @@ func run(ctx context.Context, args []string) error {
 	if err := s.build(ctx, dir); err != nil {
 		return err
 	}
-	about, err := measure.Describe(dir, fmt.Sprintf("3 member processes on loopback, %d-byte values, %d keys, %d connections, medians of %d rounds of %v after %v of warm-up",
-		s.valueBytes, s.keys, s.conns, s.rounds, s.duration, s.warmUp))
+	about, err := measure.Describe(dir, "")
 	if err != nil {
 		return err
 	}
@@ -130,18 +158,24 @@ func run(ctx context.Context, args []string) error {
 	var length time.Duration
 	for _, u := range s.suites {
 		ps := s.points(u, about)
-		points, length = append(points, ps), length+s.estimate(u.fresh, ps)
+		points, length = append(points, ps), length+s.estimate(u, ps)
 	}
 	fmt.Fprintf(os.Stderr, "about %v; ends after %v at the latest\n", length.Round(time.Second), s.limit)
 	for i, u := range s.suites {
-		s.measure(ctx, dir, u.fresh, points[i])
+		s.measure(ctx, dir, u, points[i])
 	}
-	return s.write(about, reportsOf(points))
+	if err := s.write(points); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(reportsOf(points...), func(r *measure.Report) bool { return len(r.Failed) > 0 }) {
+		return errors.New("some measurements failed")
+	}
+	return nil
 }
 
 // reportsOf returns the distinct reports that the points belong to, in order of first
 // appearance.
-func reportsOf(points [][]point) []*measure.Report {
+func reportsOf(points ...[]point) []*measure.Report {
 	var all []*measure.Report
 	for _, p := range slices.Concat(points...) {
 		if !slices.Contains(all, p.report) {
@@ -151,15 +185,24 @@ func reportsOf(points [][]point) []*measure.Report {
 	return all
 }
 
-func (s settings) write(about measure.About, reports []*measure.Report) error {
+// write prints the results. points has the points of each suite.
+func (s settings) write(points [][]point) error {
 	if s.json {
 		e := json.NewEncoder(os.Stdout)
 		e.SetIndent("", "  ")
-		return e.Encode(reports)
+		return e.Encode(reportsOf(points...))
 	}
-	fmt.Printf("%s\n\n", about)
-	for _, r := range reports {
-		if err := r.WriteRows(os.Stdout); err != nil {
+	var heading string
+	for i, u := range s.suites {
+		reports := reportsOf(points[i])
+		if len(reports) == 0 {
+			continue
+		}
+		if u.about != heading {
+			heading = u.about
+			fmt.Printf("%s\n\n", reports[0].About)
+		}
+		if err := u.write(os.Stdout, reports); err != nil {
 			return err
 		}
 	}

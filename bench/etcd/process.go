@@ -13,33 +13,54 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// servers are the three member processes of one system. Only one system runs at a time,
+// servers are the member processes of one system. Only one system runs at a time,
 // so that its background work can't affect the measurement of the other.
 type servers struct {
 	system  system
+	cluster cluster
+	binary  string
+	flags   []string // in addition to the system's arguments
 	members []*testproc.Member
 	ports   loopback.Ports // reserved for the members
 }
 
-const memberCount = 3
+// cluster describes the servers that a load needs. The zero value is three members.
+type cluster struct {
+	single bool   // one member
+	env    string // a variable for the members' environment, as NAME=value
+	size   string // describes the keys that the loads store, such as "20000 keys"
+}
 
 // startServers starts all members of one system below dir. On an error none is
 // left running.
-func startServers(sys system, binary, dir string) (*servers, error) {
-	s := &servers{system: sys}
-	addrs, err := s.ports.ReserveAny(2 * memberCount)
+func startServers(sys system, c cluster, binary, dir string, flags ...string) (*servers, error) {
+	s := &servers{system: sys, cluster: c, binary: binary, flags: flags}
+	names := []string{"n1", "n2", "n3"}
+	if c.single {
+		names = names[:1]
+	}
+	addrs, err := s.ports.ReserveAny(2 * len(names))
 	if err != nil {
 		s.kill()
 		return nil, err
 	}
-	s.members = testproc.Members(dir, addrs, "n1", "n2", "n3")
+	s.members = testproc.Members(dir, addrs, names...)
 	for _, m := range s.members {
-		if err := m.Start(binary, sys.args(m, s.members)...); err != nil {
+		m.Env = strings.Fields(c.env)
+		if err := s.start(m); err != nil {
 			s.kill()
-			return nil, fmt.Errorf("start %s %s: %w", sys.name, m.Name, err)
+			return nil, err
 		}
 	}
 	return s, nil
+}
+
+// start starts a member that is not running.
+func (s *servers) start(m *testproc.Member) error {
+	if err := m.Start(s.binary, append(s.system.args(m, s.members), s.flags...)...); err != nil {
+		return fmt.Errorf("start %s %s: %w", s.system.name, m.Name, err)
+	}
+	return nil
 }
 
 // kill kills all members, waits until they have ended, and releases their ports.
@@ -60,6 +81,7 @@ func (s *servers) usage() (measure.Usage, error) {
 		}
 		sum.CPU += u.CPU
 		sum.RSS += u.RSS
+		sum.PeakRSS += u.PeakRSS
 	}
 	return sum, nil
 }

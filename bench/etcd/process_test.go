@@ -28,7 +28,7 @@ func TestKillEndsEveryProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := startServers(sys, script(t, "exec sleep 600"), t.TempDir())
+	s, err := startServers(sys, cluster{}, script(t, "exec sleep 600"), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestDeadServerIsToldWithItsLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := startServers(sys, script(t, "echo disk on fire >&2; exit 3"), t.TempDir())
+	s, err := startServers(sys, cluster{}, script(t, "echo disk on fire >&2; exit 3"), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

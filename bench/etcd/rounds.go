@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -23,9 +24,10 @@ type point struct {
 
 // points returns the measurements of a suite, in the order in which they run.
 func (s settings) points(u suite, about measure.About) []point {
+	about.Settings = u.about
 	var ps []point
 	for _, l := range u.loads {
-		report := &measure.Report{About: about, Title: l.name, Unit: l.unit, Systems: s.systems, Subject: "muster"}
+		report := &measure.Report{About: about, Title: l.name, Size: l.cluster.size, Unit: l.unit, Systems: s.systems, Subject: "muster"}
 		if l.clients == nil {
 			l.clients = s.clients
 		}
@@ -40,16 +42,30 @@ func (s settings) points(u suite, about measure.About) []point {
 	return ps
 }
 
-// measure measures the points ps on every system and adds the samples to their reports. If
-// fresh is true, each point gets new servers. Every other round reverses the order of the
-// systems, so that a gradual change in the machine's speed favours no system.
-func (s settings) measure(ctx context.Context, dir string, fresh bool, ps []point) {
-	groups := [][]point{ps}
-	if fresh {
-		groups = slices.Collect(slices.Chunk(ps, 1))
+// groups splits the points of the suite into groups that share their servers.
+func (u suite) groups(ps []point) (groups [][]point) {
+	for i, p := range ps {
+		if i == 0 || u.fresh || p.cluster != ps[i-1].cluster {
+			groups = append(groups, nil)
+		}
+		groups[len(groups)-1] = append(groups[len(groups)-1], p)
 	}
-	for round := range s.rounds {
-		for _, group := range groups {
+	return groups
+}
+
+func (s settings) roundsOf(u suite) int {
+	if u.once {
+		return 1
+	}
+	return s.rounds
+}
+
+// measure measures the points ps of a suite on every system and adds the samples to their
+// reports. Every other round reverses the order of the systems, so that a gradual change in
+// the machine's speed favours no system.
+func (s settings) measure(ctx context.Context, dir string, u suite, ps []point) {
+	for round := range s.roundsOf(u) {
+		for _, group := range u.groups(ps) {
 			for i := range s.systems {
 				if round%2 == 1 {
 					i = len(s.systems) - 1 - i
@@ -65,13 +81,14 @@ func (s settings) measureGroup(ctx context.Context, dir, system string, round in
 	done := 0
 	err := ctx.Err()
 	if err == nil {
-		err = s.withServers(ctx, dir, system, func(srv *servers, probes []*clientv3.Client) error {
+		err = s.withServers(ctx, dir, system, group[0].cluster, func(srv *servers, probes []*clientv3.Client) error {
 			for _, p := range group {
 				sample := measure.Sample{System: system, Clients: p.clients, Target: p.target, Round: round}
 				if err := s.window(ctx, srv, probes, p.load, &sample); err != nil {
 					return err
 				}
-				fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %d errors\n", p.what(system, round), sample.PerSecond, sample.P50, sample.Errors)
+				fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %.0f CPU µs/op, %d errors\n",
+					p.what(system, round), sample.PerSecond, sample.P50, sample.CPUPerOp, sample.Errors)
 				p.report.Samples = append(p.report.Samples, sample)
 				done++
 			}
@@ -88,16 +105,19 @@ func (s settings) measureGroup(ctx context.Context, dir, system string, round in
 }
 
 func (p point) what(system string, round int) string {
-	return fmt.Sprintf("round %d, %s, %s, %d clients to %s", round, system, p.name, p.clients, p.target)
+	name := p.name
+	if p.cluster.size != "" {
+		name += ", " + p.cluster.size
+	}
+	return fmt.Sprintf("round %d, %s, %s, %d clients to %s", round, system, name, p.clients, p.target)
 }
 
 // estimate returns how long the measurements will take.
-func (s settings) estimate(fresh bool, ps []point) time.Duration {
+func (s settings) estimate(u suite, ps []point) time.Duration {
 	const start = 4 * time.Second
-	each := s.warmUp + s.duration + time.Second
-	starts := 1
-	if fresh {
-		starts = len(ps)
+	round := time.Duration(len(u.groups(ps))) * start
+	for _, p := range ps {
+		round += cmp.Or(p.takes, s.warmUp+s.duration+time.Second)
 	}
-	return time.Duration(s.rounds*len(s.systems)) * (time.Duration(len(ps))*each + time.Duration(starts)*start)
+	return time.Duration(s.roundsOf(u)*len(s.systems)) * round
 }

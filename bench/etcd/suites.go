@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -15,21 +17,29 @@ import (
 // suite is a group of loads that are run together.
 type suite struct {
 	name string // for -only
-	// fresh starts new servers for each measurement. Otherwise the servers are started once
-	// per round.
+	// fresh starts new servers for each measurement. Otherwise adjacent loads with equal
+	// clusters share their servers within a round.
 	fresh bool
+	once  bool // one round, whatever -rounds says
 	loads []load
+	about string // the settings, for the heading
+	write func(io.Writer, []*measure.Report) error
 }
 
-// load is a benchmark workload. Each load has its own table in the report.
+// load is a benchmark workload.
 type load struct {
 	name    string
-	unit    string // what an operation is, in the plural
+	unit    string // what an operation is
 	targets []string
 	clients []int // nil: those of the flag -clients
 	ops     int64 // number of operations to measure; 0: as many as fit into -duration
-	// start prepares the load for n clients.
+	cluster cluster
+	// start prepares a steady load for n clients.
 	start func(ctx context.Context, r *rig, n int) (job, error)
+	// run, if not nil, is called instead of start. It measures the load in its own way, and
+	// needs about the duration takes.
+	run   func(context.Context, *rig, *servers, *measure.Sample) error
+	takes time.Duration
 }
 
 // job is a load that is ready to run.
@@ -54,26 +64,41 @@ func (r *rig) conn(worker, n int) *clientv3.Client { return r.conns[(worker+n)%l
 // own returns the same connection for all operations of a worker.
 func (r *rig) own(worker int) *clientv3.Client { return r.conns[worker%len(r.conns)] }
 
-func suites() []suite {
+func (s settings) allSuites() []suite {
+	about := fmt.Sprintf("3 member processes on loopback, %d-byte values, %d keys, %d connections, medians of %d rounds of %v after %v of warm-up",
+		s.valueBytes, s.keys, s.conns, s.rounds, s.duration, s.warmUp)
 	return []suite{
-		{name: "puts", fresh: true, loads: []load{puts()}},
-		{name: "reads", loads: reads()},
-		{name: "txn", loads: txns()},
-		{name: "watch", loads: watches()},
-		{name: "lease", loads: leases()},
-		{name: "memory", fresh: true, loads: memory()},
+		{name: "puts", fresh: true, loads: []load{puts()}, about: about, write: writeTables},
+		{name: "reads", loads: reads(), about: about, write: writeTables},
+		{name: "txn", loads: txns(), about: about, write: writeTables},
+		{name: "watch", loads: watches(), about: about, write: writeTables},
+		{name: "lease", loads: leases(), about: about, write: writeTables},
+		{name: "memory", fresh: true, loads: memory(), about: about, write: writeTables},
+		s.costs(),
+		s.lists(),
+		s.failover(),
 	}
 }
 
+// writeTables writes one table for each report.
+func writeTables(w io.Writer, reports []*measure.Report) error {
+	for _, r := range reports {
+		if err := r.WriteRows(w); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // suitesOf returns the named suites, in the order in which they are defined.
-func suitesOf(names string) ([]suite, error) {
+func suitesOf(all []suite, names string) ([]suite, error) {
 	wanted := map[string]bool{}
 	for n := range strings.SplitSeq(names, ",") {
 		wanted[n] = true
 	}
 	var chosen []suite
 	var known []string
-	for _, s := range suites() {
+	for _, s := range all {
 		known = append(known, s.name)
 		if wanted[s.name] {
 			chosen = append(chosen, s)

@@ -20,8 +20,8 @@ func watches() []load {
 }
 
 // watch opens a watch and waits until the server confirms it.
-func watch(ctx context.Context, c *clientv3.Client, key string) (clientv3.WatchChan, error) {
-	ch := c.Watch(ctx, key, clientv3.WithCreatedNotify())
+func watch(ctx context.Context, c *clientv3.Client, key string, opts ...clientv3.OpOption) (clientv3.WatchChan, error) {
+	ch := c.Watch(ctx, key, append(opts, clientv3.WithCreatedNotify())...)
 	select {
 	case r, ok := <-ch:
 		if !ok || r.Err() != nil {

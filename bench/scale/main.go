@@ -19,7 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/bench/internal/measure"
-	"github.com/musterhq/muster/internal/testkit/testproc"
+	"github.com/musterhq/muster/bench/internal/release"
 )
 
 func main() {
@@ -79,7 +79,7 @@ func run(ctx context.Context, args []string) error {
 	if s.muster == "" {
 		s.muster = filepath.Join(dir, "muster")
 		// A module of its own: muster is built with its own dependencies.
-		if err := testproc.Build(ctx, "..", s.muster, "./cmd/muster"); err != nil {
+		if err := release.Build(ctx, "..", s.muster); err != nil {
 			return fmt.Errorf("%w; run this inside bench/", err)
 		}
 	}

@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -16,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"github.com/musterhq/muster/bench/internal/measure"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -78,7 +77,7 @@ func (b *bench) kill() {
 // resetPeak resets the kernel's record of the process's highest memory use.
 func (b *bench) resetPeak() {
 	if b.Running() {
-		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", b.PID()), []byte("5"), 0)
+		_ = measure.ResetPeak(b.PID()) // the peak of an earlier step is then shown
 	}
 }
 
@@ -87,14 +86,11 @@ func (b *bench) peak() string {
 	if !b.Running() {
 		return "-"
 	}
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
-	for line := range strings.Lines(string(status)) {
-		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
-			kib, _ := strconv.Atoi(strings.Fields(rest)[0])
-			return strconv.Itoa(kib >> 10)
-		}
+	u, err := measure.Process(b.PID())
+	if err != nil {
+		return "?"
 	}
-	return "?"
+	return strconv.FormatInt(u.PeakRSS>>20, 10)
 }
 
 // diskUse returns the disk space used by the files below dir, in bytes. Hard links

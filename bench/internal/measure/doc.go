@@ -4,6 +4,9 @@
 // The caller provides one function that performs an operation, and one that reads the
 // resource usage of the servers.
 //
+// A Plan measures a period of a steady load. A Work measures a load from its start until the
+// servers are idle again, and fails at the first error.
+//
 // A window is the measured period after the warm-up. An operation counts if it ends
 // within the window. Failed operations are counted separately, and affect neither rates
 // nor latencies.

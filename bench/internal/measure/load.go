@@ -20,11 +20,13 @@ type Plan struct {
 
 // Usage is the CPU time and memory of one or more processes.
 type Usage struct {
-	CPU time.Duration // user and system time since they started
-	RSS int64         // resident bytes, now
+	CPU     time.Duration // user and system time since they started
+	RSS     int64         // resident bytes, now
+	PeakRSS int64         // the highest RSS since they started, or since ResetPeak
 }
 
-// Do carries out operation n of a worker, counted from 0.
+// Do carries out operation n, counted from 0: for each worker in a Plan, and over all workers
+// in a Work.
 type Do func(ctx context.Context, worker, n int) error
 
 // Run runs the load and returns the results of the measured window. It calls usage

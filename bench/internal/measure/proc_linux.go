@@ -1,60 +1,54 @@
 package measure
 
 import (
-	"bytes"
 	"fmt"
 	"os"
-	"strconv"
+	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// clockTick is the unit of the times in /proc/PID/stat, USER_HZ. It is 1/100 s on
-// every architecture that Go supports.
-const clockTick = 10 * time.Millisecond
-
-// Process returns the resource usage of a process, from /proc/PID/stat.
+// Process returns the resource usage of a process.
 func Process(pid int) (Usage, error) {
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
+		return Usage{}, fmt.Errorf("read the memory of process %d: %w", pid, err)
+	}
+	u, err := parseStatus(string(status))
+	if err != nil {
+		return Usage{}, fmt.Errorf("read the memory of process %d: %w", pid, err)
+	}
+	// This is the clock that clock_getcpuclockid(3) returns. It counts nanoseconds, while
+	// /proc/PID/stat counts ticks of 10 ms.
+	clock := int32(^pid<<3 | 2)
+	var t unix.Timespec
+	if err := unix.ClockGettime(clock, &t); err != nil {
 		return Usage{}, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
 	}
-	u, err := parseStat(b)
-	if err != nil {
-		return Usage{}, fmt.Errorf("read the CPU time of process %d: %w", pid, err)
+	u.CPU = time.Duration(t.Nano())
+	return u, nil
+}
+
+// parseStatus reads the resident memory and its peak from the text of proc_pid_status(5).
+func parseStatus(status string) (u Usage, err error) {
+	for name, bytes := range map[string]*int64{"VmRSS": &u.RSS, "VmHWM": &u.PeakRSS} {
+		_, kib, _ := strings.Cut(status, "\n"+name+":")
+		if _, err := fmt.Sscan(kib, bytes); err != nil {
+			return Usage{}, fmt.Errorf("field %s: %w", name, err)
+		}
+		*bytes <<= 10
 	}
 	return u, nil
 }
 
-// parseStat reads fields 14, 15 and 24 of proc_pid_stat(5): user and system
-// time in ticks, resident pages. Field 2 is the command in parentheses, which
-// may itself hold blanks and parentheses, so counting begins after the last one.
-func parseStat(b []byte) (Usage, error) {
-	end := bytes.LastIndexByte(b, ')')
-	fields := bytes.Fields(b[end+1:])
-	if end < 0 || len(fields) < 22 {
-		return Usage{}, fmt.Errorf("stat has %d fields after the command, want at least 22", len(fields))
-	}
-	var v [3]int64
-	for i, f := range []int{14, 15, 24} {
-		n, err := strconv.ParseInt(string(fields[f-3]), 10, 64)
-		if err != nil {
-			return Usage{}, fmt.Errorf("stat field %d: %w", f, err)
-		}
-		v[i] = n
-	}
-	return Usage{CPU: time.Duration(v[0]+v[1]) * clockTick, RSS: v[2] * int64(os.Getpagesize())}, nil
+// ResetPeak sets the PeakRSS of a process to its present resident memory.
+func ResetPeak(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
 }
 
 // Self returns the resource usage of this process.
-func Self() (Usage, error) {
-	var r syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
-		return Usage{}, fmt.Errorf("read own CPU time: %w", err)
-	}
-	u, err := Process(os.Getpid())
-	u.CPU = time.Duration(r.Utime.Nano() + r.Stime.Nano())
-	return u, err
-}
+func Self() (Usage, error) { return Process(os.Getpid()) }
 
 func fdatasync(f *os.File) error { return syscall.Fdatasync(int(f.Fd())) }

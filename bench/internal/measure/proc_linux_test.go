@@ -1,45 +1,39 @@
 package measure
 
 import (
-	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
 
-func TestParseStat(t *testing.T) {
-	// A command name may hold anything, a closing parenthesis too.
-	line := "42 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 250 50 13 14 15 16 17 18 19 20 1000 22\n"
-	u, err := parseStat([]byte(line))
-	if err != nil {
-		t.Fatal(err)
+func TestParseStatus(t *testing.T) {
+	status := "Name:\tVmRSS: 1\nVmHWM:\t    3000 kB\nVmRSS:\t    1000 kB\nThreads:\t4\n"
+	if u, err := parseStatus(status); err != nil || u.RSS != 1000<<10 || u.PeakRSS != 3000<<10 {
+		t.Errorf("got %+v, %v; want 1000 KiB with a peak of 3000 KiB", u, err)
 	}
-	if u.CPU != 3*time.Second {
-		t.Errorf("CPU time %v, want 3s", u.CPU)
-	}
-	if u.RSS != 1000*int64(os.Getpagesize()) {
-		t.Errorf("resident %d bytes, want 1000 pages", u.RSS)
-	}
-	for _, bad := range []string{"", "42 (a) S 1", strings.Replace(line, "250", "x", 1)} {
-		if _, err := parseStat([]byte(bad)); err == nil {
+	for _, bad := range []string{"", "Name:\tzombie\nThreads:\t1\n", strings.Replace(status, "3000", "x", 1)} {
+		if _, err := parseStatus(bad); err == nil {
 			t.Errorf("no error for %q", bad)
 		}
 	}
 }
 
-func TestSelfAndProcessAgree(t *testing.T) {
-	self, err := Self()
-	if err != nil {
-		t.Fatal(err)
+func TestCPUTimeAgreesWithGetrusage(t *testing.T) {
+	rusage := func() time.Duration {
+		var r syscall.Rusage
+		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
+			t.Fatal(err)
+		}
+		return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 	}
-	proc, err := Process(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
+	before := rusage()
+	u, err := Self()
+	after := rusage() + 2*time.Microsecond // getrusage rounds both of its times down
+	if err != nil || u.CPU < before || u.CPU > after {
+		t.Errorf("CPU time %v, %v; want between %v and %v", u.CPU, err, before, after)
 	}
-	if d := (proc.CPU - self.CPU).Abs(); d > 100*time.Millisecond {
-		t.Errorf("/proc says %v of CPU time, getrusage %v", proc.CPU, self.CPU)
-	}
-	if proc.RSS < 1<<20 || proc.RSS > 1<<33 {
-		t.Errorf("resident %d bytes", proc.RSS)
+	if u.RSS < 1<<20 || u.RSS > 1<<33 {
+		t.Errorf("resident %d bytes", u.RSS)
 	}
 }

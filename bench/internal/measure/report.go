@@ -18,6 +18,8 @@ type Sample struct {
 	Round   int    `json:"round"`
 	Window
 	Note string `json:"note,omitempty"` // anything unusual, such as a change of leader
+	// KilledOver is the bound in bytes that the server's resident memory passed, or 0.
+	KilledOver int64 `json:"killed_over_bytes,omitempty"`
 }
 
 // Report holds all samples of a run. It compares systems round by round and shows the
@@ -26,9 +28,10 @@ type Sample struct {
 type Report struct {
 	About   About    `json:"about"`
 	Title   string   `json:"title,omitempty"`
-	Unit    string   `json:"unit"`    // what an operation is, in the plural: "puts"
-	Systems []string `json:"systems"` // in the order of the table
-	Subject string   `json:"subject"` // the system that ratios are about
+	Size    string   `json:"size,omitempty"` // of the store, if the load runs at several sizes
+	Unit    string   `json:"unit"`           // what an operation is, such as "puts"
+	Systems []string `json:"systems"`        // in the order of the table
+	Subject string   `json:"subject"`        // the system that ratios are about
 	Samples []Sample `json:"samples"`
 	Failed  []string `json:"failed,omitempty"` // cells without a sample, and why
 }
@@ -167,6 +170,7 @@ func (r *Report) ratios(c cell, peer string, f func(Window) float64) []float64 {
 func perSecond(w Window) float64 { return w.PerSecond }
 func p50(w Window) float64       { return w.P50 }
 func p99(w Window) float64       { return w.P99 }
+func maximum(w Window) float64   { return w.Max }
 func cpuPerOp(w Window) float64  { return w.CPUPerOp }
 func ownCPU(w Window) float64    { return w.OwnCPU }
 func allocs(w Window) float64    { return w.Allocs }

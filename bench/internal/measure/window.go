@@ -12,13 +12,19 @@ type Window struct {
 	P50        float64 `json:"p50_ms"`
 	P99        float64 `json:"p99_ms"`
 	Max        float64 `json:"max_ms"`
-	CPUPerOp   float64 `json:"cpu_us_per_op"`           // of the serving processes, all together
-	OwnCPU     float64 `json:"own_cpu_us_per_op"`       // of the process that made the load
-	RSS        int64   `json:"rss_bytes"`               // of the serving processes, all together, when the window closed
-	Allocs     float64 `json:"allocs_per_op,omitempty"` // heap allocations of the serving processes; 0: not measured
+	CPUPerOp   float64 `json:"cpu_us_per_op"`            // of the serving processes, all together
+	OwnCPU     float64 `json:"own_cpu_us_per_op"`        // of the process that made the load
+	RSS        int64   `json:"rss_bytes"`                // of the serving processes, all together, when the window closed
+	PeakRSS    int64   `json:"peak_rss_bytes,omitempty"` // the highest RSS during the window; 0: not measured
+	Allocs     float64 `json:"allocs_per_op,omitempty"`  // heap allocations of the serving processes; 0: not measured
 	Seconds    float64 `json:"seconds"`
 	Errors     int     `json:"errors"`
 	FirstError string  `json:"first_error,omitempty"`
+}
+
+// Latencies returns a window of the given length whose operations took the given times.
+func Latencies(took []time.Duration, length time.Duration) Window {
+	return collect([]worker{{took: took}}, edges{length: length})
 }
 
 func collect(workers []worker, e edges) Window {

@@ -1,0 +1,243 @@
+package main
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+const (
+	smallValue      = 2 << 10
+	largeValue      = 1 << 20
+	pageKeys        = 500    // keys in one page of a list
+	namespaceKeys   = 1000   // keys that share a namespace
+	overwrittenKeys = 20_000 // keys that are overwritten before a compaction
+)
+
+// objects is a set of keys with a common prefix and values of one size.
+type objects struct {
+	prefix     string
+	keys       int
+	valueBytes int
+}
+
+// pods returns a set of keys with small values, named as Kubernetes names them.
+func pods(keys int) objects {
+	return objects{prefix: "/registry/pods/", keys: keys, valueBytes: smallValue}
+}
+
+// key returns key number i. The keys sort in the order of their numbers.
+func (o objects) key(i int) string {
+	return fmt.Sprintf("%snamespace-%05d/object-%08d", o.prefix, i/namespaceKeys, i)
+}
+
+// end returns an end of the range of all keys. It differs for each n, so that a server can't
+// reuse its response to an earlier request.
+func (o objects) end(n int) string { return fmt.Sprintf("%s~%d", o.prefix, n) }
+
+// halfCompressible returns a value that compresses to half of its size. Values with
+// different seeds share no random bytes, so that they compress no better together.
+func halfCompressible(size int, seed uint64) string {
+	var key [32]byte
+	binary.LittleEndian.PutUint64(key[:], seed)
+	random, value := rand.NewChaCha8(key), make([]byte, size)
+	for at := 0; at < size; at += smallValue {
+		_, _ = random.Read(value[at : at+min(smallValue, size-at)/2]) // never fails
+	}
+	return string(value)
+}
+
+// order returns the numbers of the keys in the random order in which a version is written.
+func (o objects) order(version int) []int {
+	return rand.New(rand.NewPCG(uint64(version), 0)).Perm(o.keys)
+}
+
+// write returns the work of putting the given number of different keys, in transactions of as
+// many puts as fit. Each version has other values.
+func (o objects) write(c *clientv3.Client, version, keys int) measure.Work {
+	order, batch := o.order(version), min(fillBatch, largeValue/o.valueBytes)
+	return measure.Work{Workers: 1, Ops: (keys + batch - 1) / batch, Do: func(ctx context.Context, _, n int) error {
+		var puts []clientv3.Op
+		for _, i := range order[n*batch : min((n+1)*batch, keys)] {
+			puts = append(puts, clientv3.OpPut(o.key(i), halfCompressible(o.valueBytes, uint64(version*o.keys+i))))
+		}
+		op := clientv3.OpTxn(nil, puts, nil)
+		if batch == 1 {
+			op = puts[0]
+		}
+		_, err := c.Do(ctx, op)
+		return err
+	}}
+}
+
+// fill puts the keys, unless they exist.
+func (o objects) fill(ctx context.Context, c *clientv3.Client) error {
+	resp, err := c.Get(ctx, o.key(0))
+	if err == nil && len(resp.Kvs) == 0 {
+		_, err = o.write(c, 0, o.keys).Run(ctx)
+	}
+	return err
+}
+
+// read reads the range of all keys in request number n. It returns an error unless the
+// response counts all keys, and holds the first keys of them with values of valueBytes.
+func (o objects) read(ctx context.Context, c *clientv3.Client, n, keys, valueBytes int, opts ...clientv3.OpOption) error {
+	resp, err := c.Get(ctx, o.prefix, append(opts, clientv3.WithRange(o.end(n)))...)
+	if err != nil {
+		return err
+	}
+	if err := expectRange(resp, o.keys, keys, o.key(0), o.key(keys-1)); err != nil {
+		return err
+	}
+	return expectValues(resp, valueBytes, valueBytes)
+}
+
+// list reads the keys with numbers from from up to to, in pages at one revision. end is the
+// end of their range. Their values must have between o.valueBytes and maxBytes.
+func (o objects) list(ctx context.Context, c *clientv3.Client, from, to int, end string, maxBytes int) error {
+	var rev int64
+	for start := o.key(from); from < to; from += pageKeys {
+		resp, err := c.Get(ctx, start, clientv3.WithRange(end), clientv3.WithLimit(pageKeys), clientv3.WithRev(rev))
+		if err != nil {
+			return err
+		}
+		keys := min(pageKeys, to-from)
+		last := o.key(from + keys - 1)
+		if err := errors.Join(expectRange(resp, to-from, keys, o.key(from), last), expectValues(resp, o.valueBytes, maxBytes)); err != nil {
+			return err
+		}
+		if resp.More != (from+keys < to) {
+			return fmt.Errorf("the page that ends with %s has more=%t", last, resp.More)
+		}
+		if rev == 0 {
+			rev = resp.Header.Revision
+		}
+		start = last + "\x00"
+	}
+	return nil
+}
+
+// expectRange returns an error unless resp has the given count, number of keys, and first
+// and last key.
+func expectRange(resp *clientv3.GetResponse, count, keys int, first, last string) error {
+	if resp.Count != int64(count) || len(resp.Kvs) != keys {
+		return fmt.Errorf("got %d keys and the count %d, want %d and %d", len(resp.Kvs), resp.Count, keys, count)
+	}
+	if keys > 0 && (string(resp.Kvs[0].Key) != first || string(resp.Kvs[keys-1].Key) != last) {
+		return fmt.Errorf("got the keys from %s to %s, want %s to %s", resp.Kvs[0].Key, resp.Kvs[keys-1].Key, first, last)
+	}
+	return nil
+}
+
+// expectValues returns an error unless all values of resp have between minBytes and maxBytes.
+func expectValues(resp *clientv3.GetResponse, minBytes, maxBytes int) error {
+	for _, kv := range resp.Kvs {
+		if len(kv.Value) < minBytes || len(kv.Value) > maxBytes {
+			return fmt.Errorf("%s has a value of %d bytes, want %d to %d", kv.Key, len(kv.Value), minBytes, maxBytes)
+		}
+	}
+	return nil
+}
+
+// The methods below prepare the loads of the suite costs.
+
+func (o objects) create(_ context.Context, c *clientv3.Client) (task, error) {
+	return task{Work: o.write(c, 0, o.keys), check: func(ctx context.Context) error {
+		return o.read(ctx, c, 0, 0, 0, clientv3.WithCountOnly())
+	}}, nil
+}
+
+func (o objects) pagedList(ctx context.Context, c *clientv3.Client) (task, error) {
+	return repeat(func(ctx context.Context, _, n int) error {
+		return o.list(ctx, c, 0, o.keys, o.end(n), o.valueBytes)
+	}), o.fill(ctx, c)
+}
+
+func (o objects) countOnly(ctx context.Context, c *clientv3.Client) (task, error) {
+	return repeat(func(ctx context.Context, _, n int) error {
+		return o.read(ctx, c, n, 0, 0, clientv3.WithCountOnly())
+	}), o.fill(ctx, c)
+}
+
+func (o objects) limitOne(ctx context.Context, c *clientv3.Client) (task, error) {
+	return repeat(func(ctx context.Context, _, n int) error {
+		return o.read(ctx, c, n, 1, o.valueBytes, clientv3.WithLimit(1))
+	}), o.fill(ctx, c)
+}
+
+func (o objects) keysOnly(ctx context.Context, c *clientv3.Client) (task, error) {
+	return repeat(func(ctx context.Context, _, n int) error {
+		return o.read(ctx, c, n, o.keys, 0, clientv3.WithKeysOnly())
+	}), o.fill(ctx, c)
+}
+
+func (o objects) firstCreated(ctx context.Context, c *clientv3.Client) (task, error) {
+	if err := o.fill(ctx, c); err != nil {
+		return task{}, err
+	}
+	first, err := c.Get(ctx, o.key(o.order(0)[0]))
+	if err := expect(err, 1, first); err != nil {
+		return task{}, err
+	}
+	// All keys of the first transaction have this revision, and any of them may be returned.
+	want := first.Kvs[0].CreateRevision
+	return repeat(func(ctx context.Context, _, n int) error {
+		resp, err := c.Get(ctx, o.prefix, append(clientv3.WithFirstCreate(), clientv3.WithRange(o.end(n)))...)
+		if err := expect(err, 1, resp); err != nil {
+			return err
+		}
+		if got := resp.Kvs[0].CreateRevision; got != want || resp.Count != int64(o.keys) {
+			return fmt.Errorf("got a key of revision %d and the count %d, want %d and %d", got, resp.Count, want, o.keys)
+		}
+		return expectValues(resp, o.valueBytes, o.valueBytes)
+	}), nil
+}
+
+func (o objects) randomGets(ctx context.Context, c *clientv3.Client) (task, error) {
+	return repeat(func(ctx context.Context, _, _ int) error {
+		return o.get(ctx, c, rand.IntN(o.keys), o.valueBytes)
+	}), o.fill(ctx, c)
+}
+
+// get reads key number i, whose value must have between o.valueBytes and maxBytes.
+func (o objects) get(ctx context.Context, c *clientv3.Client, i, maxBytes int) error {
+	key := o.key(i)
+	resp, err := c.Get(ctx, key)
+	if err != nil {
+		return err
+	}
+	return errors.Join(expectRange(resp, 1, 1, key, key), expectValues(resp, o.valueBytes, maxBytes))
+}
+
+func (o objects) overwriteAndCompact(ctx context.Context, c *clientv3.Client) (task, error) {
+	var rev int64
+	w := o.write(c, 1, min(overwrittenKeys, o.keys))
+	w.Finish = func(ctx context.Context) (err error) {
+		if rev, err = revision(ctx, c); err == nil {
+			_, err = c.Compact(ctx, rev, clientv3.WithCompactPhysical())
+		}
+		return err
+	}
+	return task{Work: w, check: func(ctx context.Context) error {
+		if _, err := c.Get(ctx, o.key(0), clientv3.WithRev(rev-1)); !errors.Is(err, rpctypes.ErrCompacted) {
+			return errors.Join(fmt.Errorf("revision %d was not compacted", rev-1), err)
+		}
+		return o.read(ctx, c, 0, 0, 0, clientv3.WithCountOnly())
+	}}, o.fill(ctx, c)
+}
+
+// revision returns the current revision of the store.
+func revision(ctx context.Context, c *clientv3.Client) (int64, error) {
+	resp, err := c.Get(ctx, "bench/revision")
+	if err != nil {
+		return 0, err
+	}
+	return resp.Header.Revision, nil
+}

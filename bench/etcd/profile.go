@@ -1,0 +1,71 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"time"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+var notInFileName = regexp.MustCompile(`[^0-9A-Za-z]+`)
+
+// profileFile returns the path for the CPU profile of a load, or "" if none is wanted.
+func (s settings) profileFile(srv *servers, load string, round int) string {
+	if s.profileDir == "" {
+		return ""
+	}
+	name := fmt.Sprintf("%s %s %s round %d", srv.system.name, load, srv.cluster.size, round)
+	return filepath.Join(s.profileDir, notInFileName.ReplaceAllString(name, "-")+".pprof")
+}
+
+// withProfile calls f, and writes a CPU profile of the first member during that call to
+// file. If file is "", it only calls f.
+func withProfile(ctx context.Context, srv *servers, file string, f func() error) error {
+	if file == "" {
+		return f()
+	}
+	conn, err := net.Dial("tcp", srv.members[0].Client)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	// The duration of f is unknown. So the request asks for a long profile, and is cancelled
+	// by closing the connection for writing. The server then responds with the profile so far.
+	if _, err := io.WriteString(conn, "GET /debug/pprof/profile?seconds=86400 HTTP/1.1\r\nHost: localhost\r\n\r\n"); err != nil {
+		return err
+	}
+	if err := measure.WaitIdle(ctx, quietAfterReads, srv.usage); err != nil { // the profiler starts meanwhile
+		return err
+	}
+	if err := f(); err != nil {
+		return err
+	}
+	if err := errors.Join(conn.(*net.TCPConn).CloseWrite(), conn.SetDeadline(time.Now().Add(startTimeout))); err != nil {
+		return err
+	}
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return fmt.Errorf("read the profile: %w", err)
+	}
+	defer resp.Body.Close()
+	profile, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return fmt.Errorf("read the profile: %w", err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("read the profile: %s: %s", resp.Status, profile)
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(file, profile, 0o644)
+}

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+
+const (
+	queuePrefix = "/queue/"
+	lockPrefix  = "/lock"
+	queueLength = 10 // items that remain in the queue
+)
+
+// queue is a queue and a lock that have been used for long without a compaction. Each has
+// the given number of deleted keys.
+type queue struct{ deletes int }
+
+func queueKey(i int) string { return fmt.Sprintf("%s%08d", queuePrefix, i) }
+
+// fill puts and deletes the keys, and puts the remaining items, unless they exist.
+func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
+	if resp, err := c.Get(ctx, queueKey(q.deletes)); err != nil || len(resp.Kvs) > 0 {
+		return err
+	}
+	const batch = fillBatch / 2 // each number has an item and a key of the lock
+	leases := rand.New(rand.NewPCG(1, 0))
+	for from := 0; from < q.deletes; from += batch {
+		var puts, deletes []clientv3.Op
+		for i := from; i < min(from+batch, q.deletes); i++ {
+			holder := fmt.Sprintf("%s/%x", lockPrefix, leases.Int64())
+			puts = append(puts, clientv3.OpPut(queueKey(i), halfCompressible(smallValue, uint64(i))), clientv3.OpPut(holder, ""))
+			deletes = append(deletes, clientv3.OpDelete(queueKey(i)), clientv3.OpDelete(holder))
+		}
+		for _, ops := range [][]clientv3.Op{puts, deletes} {
+			if _, err := c.Txn(ctx).Then(ops...).Commit(); err != nil {
+				return err
+			}
+		}
+	}
+	for i := q.deletes; i < q.deletes+queueLength; i++ {
+		if _, err := c.Put(ctx, queueKey(i), halfCompressible(smallValue, uint64(i))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// first returns a load that reads the first item with the given options.
+func (q queue) first(opts []clientv3.OpOption) prepareFunc {
+	return func(ctx context.Context, c *clientv3.Client) (task, error) {
+		want := queueKey(q.deletes)
+		return repeat(func(ctx context.Context, _, _ int) error {
+			resp, err := c.Get(ctx, queuePrefix, opts...)
+			if err != nil {
+				return err
+			}
+			return errors.Join(expectRange(resp, queueLength, 1, want, want), expectValues(resp, smallValue, smallValue))
+		}), q.fill(ctx, c)
+	}
+}
+
+// lock prepares a load that locks and unlocks a mutex that no other client holds.
+func (q queue) lock(ctx context.Context, c *clientv3.Client) (task, error) {
+	if err := q.fill(ctx, c); err != nil {
+		return task{}, err
+	}
+	var mutexes [2]*concurrency.Mutex
+	for i := range mutexes {
+		session, err := concurrency.NewSession(c, concurrency.WithTTL(leaseTTL), concurrency.WithContext(ctx))
+		if err != nil {
+			return task{}, err
+		}
+		mutexes[i] = concurrency.NewMutex(session, lockPrefix)
+	}
+	own, other := mutexes[0], mutexes[1]
+	t := repeat(func(ctx context.Context, _, _ int) error {
+		if err := own.Lock(ctx); err != nil {
+			return err
+		}
+		return own.Unlock(ctx)
+	})
+	// Lock also succeeds if the server finds no key at all.
+	t.check = func(ctx context.Context) error {
+		if err := own.Lock(ctx); err != nil {
+			return err
+		}
+		if err := other.TryLock(ctx); !errors.Is(err, concurrency.ErrLocked) {
+			return errors.Join(errors.New("the lock does not exclude a second client"), err)
+		}
+		return own.Unlock(ctx)
+	}
+	return t, nil
+}
