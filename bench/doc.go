@@ -2,8 +2,8 @@
 // systems, so that those systems stay out of muster's own dependencies. README.md
 // describes what is measured and how to read the results.
 //
-//   - etcd: three member processes of etcd and of muster, driven by the same
-//     etcd client.
+//   - etcd: one or three member processes of etcd and of muster, driven by the
+//     same etcd client.
 //   - scale: one member process of muster with much data.
 //   - lib: three members in one process, muster and hashicorp/raft. Commands are
 //     proposed on the leader.
