@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	manyClients = 16  // clients of the gets and the mix; other loads of the suite costs have one
+	manyClients = 16  // clients of the gets and the mix
+	writers     = 3   // clients that write many keys
 	largePuts   = 100 // puts of large values in one measurement, unless -values is lower
 
 	// A server's background work counts as finished after it has been idle for this long.
@@ -46,16 +47,16 @@ func storeLoads(keys, largeValues int) []costLoad {
 	o := pods(keys)
 	large := objects{prefix: "/large/", keys: min(largePuts, largeValues), valueBytes: largeValue}
 	return []costLoad{
-		{"store: transactions of 100 puts", "txn", 1, o.create},
+		{"store: transactions of 100 puts", "txn", writers, o.create},
 		{"store: list in pages of 500", "list", 1, o.pagedList},
 		{"store: count only", "request", 1, o.countOnly},
 		{"store: limit=1", "request", 1, o.limitOne},
 		{"store: keys only", "request", 1, o.keysOnly},
 		{"store: first created key", "request", 1, o.firstCreated},
 		{"store: random gets", "request", manyClients, o.randomGets},
-		{"store: overwrite and compact", "txn", 1, o.overwriteAndCompact},
+		{"store: overwrite and compact", "txn", writers, o.overwriteAndCompact},
 		{"store: Kubernetes mix", "operation", manyClients, o.kubernetesMix},
-		{"store: puts of 1 MB", "put", 1, func(ctx context.Context, c *clientv3.Client) (task, error) {
+		{"store: puts of 1 MB", "put", writers, func(ctx context.Context, c *clientv3.Client) (task, error) {
 			t, err := large.create(ctx, c)
 			return t, errors.Join(err, o.fill(ctx, c))
 		}},

@@ -81,7 +81,7 @@ func parse(args []string) (settings, error) {
 	f.BoolVar(&s.json, "json", false, "print every sample as JSON instead of the table")
 	f.StringVar(&sizes, "sizes", "20000,200000", "costs: `numbers` of keys, in multiples of 1000; the queue has half as many deletes")
 	f.IntVar(&s.values, "values", 500, "costs: number of values of 1 MB")
-	f.DurationVar(&s.readTime, "read-time", 500*time.Millisecond, "costs: how long a read is repeated, after a warm-up of the same duration")
+	f.DurationVar(&s.readTime, "read-time", 300*time.Millisecond, "costs: how long a read is repeated, after a warm-up of the same duration")
 	f.StringVar(&s.profileDir, "profile", "", "costs: write a CPU profile of the server during each measurement to this `directory`")
 	f.IntVar(&s.listers, "lists", 100, "lists: number of concurrent lists")
 	f.Int64Var(&s.maxMemory, "max-memory", 4096, "lists: resident memory in `MiB` above which a server is killed")

@@ -63,7 +63,14 @@ func (o objects) order(version int) []int {
 // many puts as fit. Each version has other values.
 func (o objects) write(c *clientv3.Client, version, keys int) measure.Work {
 	order, batch := o.order(version), min(fillBatch, largeValue/o.valueBytes)
-	return measure.Work{Workers: 1, Ops: (keys + batch - 1) / batch, Do: func(ctx context.Context, _, n int) error {
+	// The first transaction runs alone, so that firstCreated knows which keys are the oldest.
+	firstDone := make(chan struct{})
+	return measure.Work{Workers: writers, Ops: (keys + batch - 1) / batch, Do: func(ctx context.Context, _, n int) error {
+		if n == 0 {
+			defer close(firstDone)
+		} else {
+			<-firstDone
+		}
 		var puts []clientv3.Op
 		for _, i := range order[n*batch : min((n+1)*batch, keys)] {
 			puts = append(puts, clientv3.OpPut(o.key(i), halfCompressible(o.valueBytes, uint64(version*o.keys+i))))

@@ -8,6 +8,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
+
+	"github.com/musterhq/muster/bench/internal/measure"
 )
 
 const (
@@ -28,19 +30,11 @@ func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
 		return err
 	}
 	const batch = fillBatch / 2 // each number has an item and a key of the lock
-	leases := rand.New(rand.NewPCG(1, 0))
-	for from := 0; from < q.deletes; from += batch {
-		var puts, deletes []clientv3.Op
-		for i := from; i < min(from+batch, q.deletes); i++ {
-			holder := fmt.Sprintf("%s/%x", lockPrefix, leases.Int64())
-			puts = append(puts, clientv3.OpPut(queueKey(i), halfCompressible(smallValue, uint64(i))), clientv3.OpPut(holder, ""))
-			deletes = append(deletes, clientv3.OpDelete(queueKey(i)), clientv3.OpDelete(holder))
-		}
-		for _, ops := range [][]clientv3.Op{puts, deletes} {
-			if _, err := c.Txn(ctx).Then(ops...).Commit(); err != nil {
-				return err
-			}
-		}
+	_, err := measure.Work{Workers: writers, Ops: (q.deletes + batch - 1) / batch, Do: func(ctx context.Context, _, n int) error {
+		return putAndDelete(ctx, c, n*batch, min((n+1)*batch, q.deletes))
+	}}.Run(ctx)
+	if err != nil {
+		return err
 	}
 	for i := q.deletes; i < q.deletes+queueLength; i++ {
 		if _, err := c.Put(ctx, queueKey(i), halfCompressible(smallValue, uint64(i))); err != nil {
@@ -48,6 +42,23 @@ func (q queue) fill(ctx context.Context, c *clientv3.Client) error {
 		}
 	}
 	return nil
+}
+
+// putAndDelete puts the items with numbers from from up to to, and as many keys of the lock.
+// Then it deletes them.
+func putAndDelete(ctx context.Context, c *clientv3.Client, from, to int) error {
+	leases := rand.New(rand.NewPCG(uint64(from), 0))
+	var puts, deletes []clientv3.Op
+	for i := from; i < to; i++ {
+		holder := fmt.Sprintf("%s/%x", lockPrefix, leases.Int64())
+		puts = append(puts, clientv3.OpPut(queueKey(i), halfCompressible(smallValue, uint64(i))), clientv3.OpPut(holder, ""))
+		deletes = append(deletes, clientv3.OpDelete(queueKey(i)), clientv3.OpDelete(holder))
+	}
+	_, err := c.Txn(ctx).Then(puts...).Commit()
+	if err == nil {
+		_, err = c.Txn(ctx).Then(deletes...).Commit()
+	}
+	return err
 }
 
 // first returns a load that reads the first item with the given options.
