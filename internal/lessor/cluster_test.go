@@ -310,8 +310,8 @@ func TestCutOffLeader(t *testing.T) {
 	})
 }
 
-// TestCutOffAtOnce: a leader without a quorum renews for less than a second, because
-// of the last confirmation. The next leader respects these renewals.
+// TestCutOffAtOnce: a leader without a quorum renews for DefaultMaxAge, because of the
+// last confirmation. The next leader respects these renewals.
 func TestCutOffAtOnce(t *testing.T) {
 	story(t, func(w *world) {
 		w.grant(1, 15)
@@ -322,13 +322,13 @@ func TestCutOffAtOnce(t *testing.T) {
 			t.Errorf("applied through %d of %d", g.Applied, g.Committed)
 		}
 		w.Isolate(old.Name)
-		time.Sleep(700 * time.Millisecond)
+		time.Sleep(lessor.DefaultMaxAge - time.Millisecond)
 		begun := time.Now()
 		w.renew(old.Name, 1, 15)
 		if took := time.Since(begun); took > 0 {
 			t.Errorf("it took %v", took)
 		}
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(time.Millisecond)
 		if got, err := w.keeper(old.Name).Renew(w.ctx, []int64{1}); err == nil {
 			t.Errorf("renewed, on what was confirmed before it was cut off: %v", got)
 		}

@@ -6,10 +6,10 @@ import "time"
 // over. All members use the same value, whatever their election timeouts are.
 const DefaultGrace = time.Second
 
-// maxAge returns how long a leader may renew leases after a quorum has confirmed its
-// leadership. It is less than grace, the extra time that a new leader gives each lease,
-// to allow for clocks of different speed.
-func maxAge(grace time.Duration) time.Duration { return grace * 3 / 4 }
+// DefaultMaxAge is how long a leader may renew leases after a quorum has confirmed its
+// leadership. With the default election timeout, followers wait longer than that before
+// they replace a leader that seems to have crashed.
+const DefaultMaxAge = 100 * time.Millisecond
 
 // confirmation records when the leader of a term asked a quorum whether it still leads, by the
 // monotonic clock and by the wall clock.
@@ -47,5 +47,5 @@ func (l *Lessor) isConfirmedLocked(term uint64, age time.Duration) bool {
 func (l *Lessor) NeedsConfirmation(term uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return !l.isConfirmedLocked(term, maxAge(l.grace)/2)
+	return !l.isConfirmedLocked(term, l.maxAge/2)
 }

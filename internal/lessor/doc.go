@@ -23,18 +23,23 @@
 // Asking a quorum for each renewal would be slow. So every leader gives the leases that
 // it takes over extra time: the grace, which begins with its election. In return, a
 // leader may renew leases without asking if a quorum confirmed it in this term, in a
-// round that began less than three quarters of the grace ago.
+// round that began less than [DefaultMaxAge] ago. That is a small part of the grace;
+// release 0.2.0 uses three quarters of it.
 //
 // This is why no lease expires early: say that the round began at c, that the leader
 // renewed at r < c + grace, and that a new leader was elected at e. Then e > c, because
 // the quorum still confirmed the old leader. The new leader expires the lease no earlier
 // than e + grace + TTL > r + TTL. A renewal does not end the grace, because the old leader
 // may have renewed the lease later. Leases granted by the new leader need no grace.
+// The argument assumes no minimum time between c and e, so it also holds for a transfer of
+// leadership, and for the early election after a leader seems to have crashed.
 //
 // A renewal without a quorum only promises that a lease exists that the leader knows. For
 // any other lease, and while committed entries are not applied yet, the leader asks a
 // quorum. So a leader that was not replaced never renews a lease that was reported as
-// revoked.
+// revoked. A replaced leader could, if e < r. With the default election timeout that needs a
+// transfer of leadership, because followers wait for longer than DefaultMaxAge before any
+// other election.
 //
 // # Clocks
 //
@@ -46,7 +51,7 @@
 //   - the clocks of two members differ in speed by less than a quarter over one second;
 //   - one of the two clocks continues while the machine sleeps. If a virtual machine is
 //     paused with all its clocks, it may renew leases that another leader has expired,
-//     for up to three quarters of a second after it continues;
+//     for up to DefaultMaxAge after it continues;
 //   - all members use the same grace. It is a constant for that reason.
 //
 // # Checkpoints

@@ -32,6 +32,7 @@ type Lessor struct {
 	wallClock          func() time.Time
 	checkpointInterval time.Duration
 	grace              time.Duration
+	maxAge             time.Duration
 
 	mu           sync.Mutex
 	electedTerm  uint64 // the last term that the member leads or led
@@ -66,12 +67,14 @@ type Options struct {
 	WallClock          func() time.Time // also advances while the machine sleeps; default: the wall clock of Clock
 	CheckpointInterval time.Duration    // default DefaultCheckpointInterval
 	Grace              time.Duration    // the same on all members; default DefaultGrace
+	MaxAge             time.Duration    // of a confirmation; at most three quarters of Grace; default DefaultMaxAge
 }
 
 // New returns a Lessor that has no leases.
 func New(o Options) *Lessor {
 	l := &Lessor{
-		clock: o.Clock, wallClock: o.WallClock, grace: cmp.Or(o.Grace, DefaultGrace),
+		clock: o.Clock, wallClock: o.WallClock,
+		grace: cmp.Or(o.Grace, DefaultGrace), maxAge: cmp.Or(o.MaxAge, DefaultMaxAge),
 		checkpointInterval: cmp.Or(o.CheckpointInterval, DefaultCheckpointInterval),
 		expiring:           queue{which: 0}, aging: queue{which: 1},
 	}

@@ -102,7 +102,7 @@ func (r *Renewal) Results() []Result { return r.results }
 func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.leases == nil || l.term != term || !l.isConfirmedLocked(term, maxAge(l.grace)) {
+	if l.leases == nil || l.term != term || !l.isConfirmedLocked(term, l.maxAge) {
 		return nil
 	}
 	l.readClockLocked()

@@ -46,7 +46,7 @@ func (h *hand) wants(t *testing.T, why string, want Step, ids ...int64) {
 // recent.
 func TestAtOnce(t *testing.T) {
 	h := inCharge()
-	h.pass(maxAge(DefaultGrace) - 1)
+	h.pass(DefaultMaxAge - 1)
 	e, step := h.ask(t, settled, 2, 1)
 	if out := e.Results(); step != Done || len(out) != 2 || out[0] != (Result{Found, 3600}) || out[1] != (Result{Found, 10}) {
 		t.Fatalf("step %d, renewals %v", step, out)
@@ -67,12 +67,12 @@ func TestConfirmationBegan(t *testing.T) {
 	if step != Confirm {
 		t.Fatalf("step %d, and nothing was confirmed yet", step)
 	}
-	h.pass(maxAge(DefaultGrace) / 2)
+	h.pass(DefaultMaxAge / 2)
 	if step, _, err := e.Next(settled); step != Done || err != nil || e.AtOnce() {
 		t.Fatalf("step %d, %v", step, err)
 	}
 	h.wants(t, "just confirmed", Done, 1)
-	h.pass(maxAge(DefaultGrace) / 2)
+	h.pass(DefaultMaxAge / 2)
 	h.wants(t, "it began a while ago", Confirm, 1)
 
 	// Of two rounds that end in the other order, the later one counts.
@@ -81,7 +81,7 @@ func TestConfirmationBegan(t *testing.T) {
 	late := h.l.confirmationNow(3)
 	h.l.confirm(late)
 	h.l.confirm(early)
-	h.pass(maxAge(DefaultGrace) - 1)
+	h.pass(DefaultMaxAge - 1)
 	h.wants(t, "the later of two", Done, 1)
 }
 
@@ -138,9 +138,9 @@ func TestAsleep(t *testing.T) {
 	h.l.TakeOver(3, leaseList{{ID: 1, TTL: 10}})
 	h.l.confirm(h.l.confirmationNow(3))
 	h.wants(t, "awake", Done, 1)
-	wall = wall.Add(maxAge(DefaultGrace))
+	wall = wall.Add(DefaultMaxAge)
 	h.wants(t, "it has slept", Confirm, 1)
-	wall = wall.Add(-maxAge(DefaultGrace))
+	wall = wall.Add(-DefaultMaxAge)
 	h.wants(t, "awake", Done, 1)
 	wall = wall.Add(-1)
 	h.wants(t, "the wall's clock went back", Confirm, 1)
@@ -206,14 +206,14 @@ func TestGraceAndOrder(t *testing.T) {
 }
 
 // TestClockRates: a leader with a fast clock respects the last renewal of a leader
-// with a slow clock.
+// with a slow clock, even with the highest MaxAge.
 func TestClockRates(t *testing.T) {
 	now := time.Unix(1000, 0)
 	begun := now
 	at := func(rate float64) func() time.Time {
 		return func() time.Time { return begun.Add(time.Duration(float64(now.Sub(begun)) * rate)) }
 	}
-	slow, fast := New(Options{Clock: at(0.76)}), New(Options{Clock: at(1)})
+	slow, fast := New(Options{Clock: at(0.76), MaxAge: DefaultGrace * 3 / 4}), New(Options{Clock: at(1)})
 	slow.confirm(slow.confirmationNow(3))
 	fast.SetLeader(4, true)
 	for term, l := range map[uint64]*Lessor{3: slow, 4: fast} {
@@ -272,7 +272,7 @@ func TestConfirmedAhead(t *testing.T) {
 				}
 				time.Sleep(10 * time.Millisecond)
 			}
-			if rounds := n.rounds(); waited != 1 || rounds < 15 || rounds > 30 {
+			if rounds := n.rounds(); waited != 1 || rounds < 100 || rounds > 210 {
 				t.Errorf("%d renewals waited, want the first; there were %d rounds in 10 s", waited, rounds)
 			}
 		})
@@ -336,7 +336,7 @@ func TestNoGoroutineAfterClose(t *testing.T) {
 		if _, err := k.Renew(t.Context(), []int64{7}); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(maxAge(DefaultGrace) / 2)
+		time.Sleep(DefaultMaxAge / 2)
 		k.Close()
 		k.confirmInAdvance(3)
 		if k.spawn(func() { t.Error("it began") }) || k.confirming.Load() {
