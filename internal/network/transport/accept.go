@@ -54,7 +54,9 @@ func (t *Transport) serve(c *conn) {
 			if p := t.peer(peer.Self.NodeID); p != nil {
 				signal(p.connectNow)
 			}
+			t.cfg.OnLink(peer.Self.NodeID, wire.PeerConnected)
 			err = t.serveMessages(c, peer)
+			t.cfg.OnLink(peer.Self.NodeID, endEvent(err))
 		case wire.ForSnapshot, wire.ForFetch:
 			t.cfg.Handler.Snapshot(t.ctx, peer, c)
 		case wire.ForQuestions:
@@ -155,6 +157,14 @@ func (t *Transport) serveControl(c *conn, peer wire.Hello) error {
 		return fmt.Errorf("write response: %w", err)
 	}
 	return nil
+}
+
+// endEvent returns the event for an accepted connection for messages that ended with err.
+func endEvent(err error) wire.LinkEvent {
+	if isTimeout(err) {
+		return wire.PeerTimedOut
+	}
+	return wire.PeerHungUp
 }
 
 func isTimeout(err error) bool {

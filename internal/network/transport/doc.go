@@ -19,6 +19,8 @@
 //     connection breaks, the messages in flight are lost.
 //   - Both sides notice within [Config.IdleTimeout] that the other one is silent. To
 //     show that they are alive, idle diallers and all acceptors send empty frames.
+//   - A broken connection for messages is dialled again at once, and then at short
+//     intervals. [Config.OnLink] thus learns soon whether the peer has crashed.
 //   - No lock is held during I/O or a call of the Handler.
 //
 // The same code runs on [TCP] and on [Memory], a network for tests.

@@ -14,6 +14,7 @@ import (
 
 // The pause between two attempts to connect doubles from firstPause to lastPause,
 // minus up to a quarter at random. While messages are queued, it is at most busyPause.
+// Config.RedialInterval applies instead just after a connection has broken.
 const (
 	firstPause = 100 * time.Millisecond
 	lastPause  = 2 * time.Second
@@ -103,26 +104,42 @@ func (p *peer) status() PeerStatus {
 
 // run keeps a connection until the peer is removed.
 func (p *peer) run() {
+	cfg := &p.t.cfg
 	failures := 0
+	var broke time.Time // when the last connection ended
 	for p.ctx.Err() == nil {
 		addr := p.address()
 		c, hello, err := p.t.connect(p.ctx, addr, wire.ForMessages, p.id)
+		absent := nobodyListens(err)
+		var lasted time.Duration
 		if err == nil {
 			start := time.Now()
 			p.setConnected(start, hello.Agreed())
 			err = p.sendMessages(c, addr, hello.Agreed())
-			if time.Since(start) >= steady {
-				failures = 0
-			}
+			broke = time.Now()
+			lasted = broke.Sub(start)
 		}
 		if p.ctx.Err() != nil {
 			return
 		}
 		p.setDisconnected(addr, err)
-		if p.address() == addr {
-			p.pause(failures)
+		if absent {
+			cfg.OnLink(p.id, wire.DialRefused)
 		}
-		failures++
+		if lasted >= steady {
+			failures = 0
+		}
+		switch {
+		case p.address() != addr:
+		case lasted >= cfg.RedialInterval:
+			// Dial at once, to find out whether the peer has crashed.
+		case absent && time.Since(broke) < cfg.RedialTime:
+			p.pause(cfg.RedialInterval)
+		default:
+			d := min(firstPause<<min(failures, 10), lastPause)
+			p.pause(d - rand.N(d/4+1))
+			failures++
+		}
 	}
 }
 
@@ -130,6 +147,7 @@ func (p *peer) setConnected(now time.Time, protocol int) {
 	p.mu.Lock()
 	p.connected, p.protocol, p.since, p.err, p.reported = true, protocol, now, nil, ""
 	p.mu.Unlock()
+	p.t.cfg.OnLink(p.id, wire.DialAnswered)
 	p.t.cfg.Logger.Debug("connected to peer", "peer", p.id.String(), "addr", p.address())
 }
 
@@ -161,11 +179,9 @@ func (p *peer) setDisconnected(addr string, err error) {
 	}
 }
 
-// pause waits before the next attempt to connect.
-func (p *peer) pause(failures int) {
+// pause waits for at most d before the next attempt to connect.
+func (p *peer) pause(d time.Duration) {
 	start := time.Now()
-	d := min(firstPause<<min(failures, 10), lastPause)
-	d -= rand.N(d/4 + 1)
 	for {
 		p.mu.Lock()
 		if p.queue.bytes > 0 {

@@ -73,6 +73,15 @@ type Config struct {
 	// OnTLSFailure, if not nil, is called if a connection fails because of TLS.
 	OnTLSFailure func(TLSFailure)
 
+	// OnLink, if not nil, is called for each event on the connections for messages. It
+	// must return at once.
+	OnLink func(peer cluster.NodeID, e wire.LinkEvent)
+
+	// After a connection for messages has broken, the peer is dialled every RedialInterval
+	// for RedialTime, as long as nothing listens at its address. Later the pauses grow.
+	RedialInterval time.Duration // 0: 20 ms
+	RedialTime     time.Duration // 0: 2 s
+
 	MaxQueueBytes int           // size of the queue for each peer; 0: 64 MiB
 	MaxQueueAge   time.Duration // how long messages are queued for an unreachable peer; 0: 10 s
 	MaxConns      int           // accepted connections; others are refused, and closed at once if there are twice as many; 0: 1024
@@ -116,6 +125,11 @@ func (c Config) withDefaults() Config {
 	c.WriteTimeout = cmp.Or(c.WriteTimeout, 10*time.Second)
 	c.KeepAlive = cmp.Or(c.KeepAlive, time.Second)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, 5*time.Second)
+	c.RedialInterval = cmp.Or(c.RedialInterval, 20*time.Millisecond)
+	c.RedialTime = cmp.Or(c.RedialTime, 2*time.Second)
+	if c.OnLink == nil {
+		c.OnLink = func(cluster.NodeID, wire.LinkEvent) {}
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -15,6 +15,9 @@ import (
 // ErrNotMuster is returned if the other side uses another protocol.
 var ErrNotMuster = errors.New("not a muster peer")
 
+// errNoGreeting is returned if the other side closes the connection before it sends anything.
+var errNoGreeting = errors.New("it hung up without a greeting: it is starting or stopping, or not a muster node")
+
 // firstBytes remembers the first bytes that were read from a connection, to
 // recognise the protocol of the other side.
 type firstBytes struct {
@@ -43,7 +46,7 @@ func (f *firstBytes) explain(err error) error {
 	case isHangUp(err) && f.n > 0:
 		return fmt.Errorf("%w: it sent %q and hung up", ErrNotMuster, f.head[:f.n])
 	case isHangUp(err):
-		return errors.New("it hung up without a greeting: it is starting or stopping, or not a muster node")
+		return errNoGreeting
 	}
 	return err
 }
@@ -51,6 +54,13 @@ func (f *firstBytes) explain(err error) error {
 // isHangUp reports whether the other side has closed the connection.
 func isHangUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}
+
+// nobodyListens reports whether an attempt to connect failed because no process listens at
+// the address. A proxy in front of such an address accepts the connection and closes it,
+// which with TLS ends the handshake.
+func nobodyListens(err error) bool {
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoGreeting) || isHangUp(err)
 }
 
 // protocol returns the name of a well-known protocol, or "".
