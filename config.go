@@ -81,7 +81,8 @@ type Config struct {
 	// HeartbeatInterval is the time between two heartbeats of the leader. Default 100 ms.
 	HeartbeatInterval time.Duration
 	// ElectionTimeout is Raft's election timeout. It must be at least five heartbeat
-	// intervals. Default: ten heartbeat intervals.
+	// intervals. Default: ten heartbeat intervals. A leader whose process has ended is
+	// replaced after about a sixth of it.
 	ElectionTimeout time.Duration
 
 	// Policy is the policy of the cluster while this node leads. Settings that were changed

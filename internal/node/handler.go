@@ -88,6 +88,11 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	}
 }
 
+// linkChanged passes an event on the connections to a peer to the member.
+func (n *Node) linkChanged(id cluster.NodeID, e wire.LinkEvent) {
+	n.call(func() { n.m.LinkChanged(id, e) })
+}
+
 // tlsFailed records a connection that failed because of TLS.
 func (n *Node) tlsFailed(x transport.TLSFailure) {
 	if x.Inbound {

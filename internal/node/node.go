@@ -28,7 +28,7 @@ import (
 // Config configures a node. All fields must be valid. The node closes the fields whose
 // comments mark them as owned.
 type Config struct {
-	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger
+	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger and Discovers
 
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DataDir         string                                // for messages
@@ -99,13 +99,25 @@ func newNode(cfg Config) *Node {
 		reading: map[uint64]*read{}, done: make(chan struct{}),
 	}
 	n.cfg.Config.Logger = raftLogger{replica.DiscardLogger(), n.log}
+	n.cfg.Discovers = len(cfg.Discovery) > 0
 	n.live.changed = make(chan struct{})
 	n.streams.sending, n.streams.failed = map[cluster.NodeID]progress{}, map[cluster.NodeID]failure{}
 	if cfg.SnapshotRate > 0 {
 		n.streams.limit = rate.NewLimiter(rate.Limit(cfg.SnapshotRate), int(min(cfg.SnapshotRate, 1<<20)))
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
-	n.tr = transport.New(transport.Config{Network: cfg.Network, Listener: cfg.Listener, More: cfg.More, Handler: (*handler)(n), OnTLSFailure: n.tlsFailed, RoundTrip: cfg.OnRoundTrip, Logger: n.log})
+	n.tr = transport.New(transport.Config{
+		Network:        cfg.Network,
+		Listener:       cfg.Listener,
+		More:           cfg.More,
+		Handler:        (*handler)(n),
+		Logger:         n.log,
+		RoundTrip:      cfg.OnRoundTrip,
+		OnTLSFailure:   n.tlsFailed,
+		OnLink:         n.linkChanged,
+		RedialInterval: replica.FailoverStep(n.electionTimeout()),
+		RedialTime:     2 * n.electionTimeout(), // raft's leader steps down after that at the latest
+	})
 	n.damage.suspect = make(chan struct{}, 1)
 	n.damage.inherited.Store(cfg.Journal != nil && cfg.Journal.Record().Pending())
 	return n

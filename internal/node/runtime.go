@@ -55,6 +55,11 @@ func (b *runtime) Later(work, done func()) {
 	})
 }
 
+// After implements member.Workers.
+func (b *runtime) After(d time.Duration, done func()) {
+	time.AfterFunc(d, func() { (*Node)(b).call(done) })
+}
+
 // Changed implements member.Watcher.
 func (b *runtime) Changed(v *member.View) { b.live.publish(v) }
 

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -39,6 +40,7 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 	}
 	r.reads.resend = true
 	r.leaderAt = r.tick
+	r.watchLeaderLink()
 	if was.RaftState == raft.StateLeader && r.termStart == 0 {
 		r.peers.why = nil
 		r.abandonChanges()
@@ -88,5 +90,18 @@ func (r *Replica) CampaignAtStart() {
 	first := len(voters) > 0 && voters[0] == r.cfg.Self.ID
 	if first && !r.joint() && (len(voters) == 1 || r.last == r.applied && r.basic.GetTerm() <= 1) {
 		_ = r.raft.Campaign() // after an error this member campaigns after the election timeout
+	}
+}
+
+// CampaignIfSoleVoter starts an election if this member is the only voter and doesn't lead.
+// [Replica.CampaignAtStart] is not enough if there are configuration changes after the newest
+// snapshot, because raft refuses to campaign until they are applied.
+func (r *Replica) CampaignIfSoleVoter() {
+	if r.basic.Lead != raft.None || r.applied < r.basic.GetCommit() || r.joint() {
+		return
+	}
+	sole := slices.Equal(r.conf.GetVoters(), []uint64{uint64(r.cfg.Self.ID)})
+	if sole && r.raft.BasicStatus().RaftState == raft.StateFollower {
+		_ = r.raft.Campaign() // see CampaignAtStart
 	}
 }

@@ -18,6 +18,7 @@ type reads struct {
 	first     uint64   // first request for that batch; the response to any later one counts too
 	sent      uint64   // tick of the last request
 	resend    bool     // the leader has changed or didn't respond
+	term      uint64   // term of the last applied entry
 	confirmed []confirmedReads
 }
 
@@ -115,6 +116,15 @@ func (r *Replica) canReadIndex() bool {
 func (r *Replica) retryReads() {
 	if q := &r.reads; len(q.batch) > 0 && r.tick-q.sent >= uint64(2*r.cfg.HeartbeatTicks) {
 		q.resend = true
+	}
+}
+
+// noteApplied records the term of the last applied entry. A new leader drops ReadIndex
+// requests until it has committed an entry of its term, so the request is sent again as
+// soon as such an entry is applied.
+func (q *reads) noteApplied(term uint64) {
+	if term > q.term {
+		q.term, q.resend = term, true
 	}
 }
 

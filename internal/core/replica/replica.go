@@ -58,6 +58,8 @@ type Replica struct {
 	peers      peers
 	election   election
 	votes      votes
+	links      map[cluster.NodeID]link
+	failover   failover
 	workers    workers
 	slowWrites slowWrites
 	out        Effects
@@ -84,6 +86,7 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	}
 	r.proposals.next, r.reads.next = cfg.FirstSeq, cfg.FirstSeq
 	r.peers.known, r.peers.catchUps = map[cluster.NodeID]*peer{}, map[cluster.NodeID]*catchUp{}
+	r.links = map[cluster.NodeID]link{}
 	r.workers = newWorkers(&r.cfg)
 	node, err := raft.NewRawNode(&raft.Config{
 		ID:                        uint64(cfg.Self.ID),
@@ -171,7 +174,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 		// term. Raft would panic and end the whole process.
 		r.out.LostEntries = &LostEntries{Leader: cluster.NodeID(m.GetFrom()), Acked: m.GetCommit(), Last: r.last}
 		return
-	case r.refusesLeadership(m):
+	case r.refusesLeadership(m), !r.admitInFailover(m):
 		return
 	}
 	r.noteVoteMessage(m)
@@ -237,6 +240,7 @@ func (r *Replica) Applied(a Apply) error {
 		}
 	}
 	r.applied = a.Through()
+	r.reads.noteApplied(a.Entries[len(a.Entries)-1].GetTerm())
 	r.applies--
 	r.workers.apply.done(r.tick)
 	for _, m := range a.self {

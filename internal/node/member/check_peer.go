@@ -158,6 +158,9 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 		m.peerAddrs[peer.Self.NodeID] = peer.Self.PeerAddr
 	}
 	if newRun {
+		if _, ranBefore := m.runs.known[peer.Self.NodeID]; ranBefore {
+			m.rep.PeerRestarted(peer.Self.NodeID)
+		}
 		m.recordRun(peer)
 	}
 	m.setPeers()

@@ -174,13 +174,14 @@ func (s *still) Append(j AppendJob) {
 		s.compacts = append(s.compacts, j.Compact)
 	}
 }
-func (s *still) Apply(j ApplyJob)          { s.applies = append(s.applies, j) }
-func (s *still) Later(work, done func())   { s.later = append(s.later, work, done) }
-func (s *still) Changed(*View)             {}
-func (s *still) Progress(uint64, uint64)   {}
-func (s *still) Dropped(replica.Dropped)   {}
-func (s *still) ReadDone(replica.ReadDone) { s.readView = s.m.view }
-func (s *still) Emit(event.Event)          {}
+func (s *still) Apply(j ApplyJob)            { s.applies = append(s.applies, j) }
+func (s *still) After(time.Duration, func()) {}
+func (s *still) Later(work, done func())     { s.later = append(s.later, work, done) }
+func (s *still) Changed(*View)               {}
+func (s *still) Progress(uint64, uint64)     {}
+func (s *still) Dropped(replica.Dropped)     {}
+func (s *still) ReadDone(replica.ReadDone)   { s.readView = s.m.view }
+func (s *still) Emit(event.Event)            {}
 func (s *still) Warn(text string, err error) {
 	s.warned = append(s.warned, fmt.Sprint(text, ": ", err))
 }

@@ -30,6 +30,7 @@ type Config struct {
 
 	Features     cluster.Features // the features that this program supports
 	PeersTrusted bool             // every peer has shown a token or a certificate of the cluster's authority
+	Discovers    bool             // discovery may find addresses besides the seeds
 	Confidential func() bool      // see muster.Config; may be nil
 
 	Heartbeat     time.Duration // time between two calls of Tick
@@ -61,6 +62,7 @@ type Member struct {
 	reformProbes []*reformProbe // see checkReform
 
 	ticks      uint64
+	stepping   bool                      // the timer for the next step of a failover runs
 	peerAddrs  map[cluster.NodeID]string // addresses from Hellos that are newer than those in the membership
 	runs       peerRuns
 	updating   bool     // a change of this member's own entry is in flight
@@ -141,6 +143,9 @@ func (m *Member) Tick() {
 	switch {
 	case m.rep != nil:
 		if m.checkReform() {
+			if !m.cfg.Discovers { // otherwise discovery gets an election timeout to find members
+				m.rep.CampaignIfSoleVoter()
+			}
 			m.rep.Tick()
 		}
 		m.probeUnknown()
@@ -186,6 +191,13 @@ func (m *Member) Unreachable(id cluster.NodeID) {
 	}
 }
 
+// LinkChanged records an event on the connections to a peer.
+func (m *Member) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
+	if m.rep != nil {
+		m.rep.LinkChanged(id, e)
+	}
+}
+
 // The following methods call the replica's methods with the same names. The node must be
 // InCluster, except for Membership.
 
@@ -209,11 +221,28 @@ func (m *Member) Drive() {
 	if m.rep == nil && !m.failed {
 		m.driveFormation()
 	}
-	if m.rep != nil {
-		m.updateJoinDefault()
+	if m.rep == nil {
+		return
 	}
-	for m.rep != nil && !m.failed && m.carryOut(m.rep.Effects()) {
+	m.updateJoinDefault()
+	if !m.newlyReformed() { // a re-formed member first asks its seeds; see Tick
+		m.rep.CampaignIfSoleVoter()
 	}
+	for !m.failed && m.carryOut(m.rep.Effects()) {
+	}
+	m.scheduleFailoverStep()
+}
+
+// scheduleFailoverStep keeps a timer running while the replica replaces a crashed leader.
+func (m *Member) scheduleFailoverStep() {
+	if m.stepping || !m.rep.FailingOver() {
+		return
+	}
+	m.stepping = true
+	m.runtime.After(replica.FailoverStep(time.Duration(m.cfg.ElectionTicks)*m.cfg.Heartbeat), func() {
+		m.stepping = false
+		m.rep.FailoverTick()
+	})
 }
 
 // ConfirmedReads calls [replica.Replica.ConfirmedReads]. The node must be in a cluster.

@@ -35,12 +35,14 @@ type Network interface {
 	Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message, done func(error))
 }
 
-// Workers carry out slow work.
+// Workers carry out slow work, and wait for timers.
 type Workers interface {
 	Append(AppendJob) // for the [Writer], in order
 	Apply(ApplyJob)   // for the [Applier], in order
 	// Later calls work outside the event loop, and then done.
 	Later(work, done func())
+	// After calls done when the time d has passed.
+	After(d time.Duration, done func())
 }
 
 // Watcher is told what happens to the member.

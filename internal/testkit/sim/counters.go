@@ -14,6 +14,9 @@ import (
 var (
 	leaderDied           = expect("a leader died")
 	leaderDiedInJoint    = expect("a leader died in a joint configuration")
+	failoverAfterCrash   = expect("a member gave up a crashed leader early")
+	failoverAfterRestart = expect("a member gave up a restarted leader early")
+	falseFailover        = expect("a member gave up a running leader early")
 	founderDied          = expect("a founder died between its promise and its founding")
 	joinerDied           = expect("a joiner died before it was a member")
 	learnerDied          = expect("a learner died before its first snapshot")

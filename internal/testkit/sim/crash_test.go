@@ -212,6 +212,7 @@ func TestCommitBehindSnapshotAtRestart(t *testing.T) {
 		for range 60 {
 			s.write(s.leader().node)
 		}
+		s.pass(redialTime) // the leader compacts its log meanwhile
 		n.start()
 		s.deal(b, n)
 		s.until("it was struck, or is level", func() bool {

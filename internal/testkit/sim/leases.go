@@ -42,7 +42,11 @@ func (p *process) startLeaseKeeper() {
 	clock := func() time.Time {
 		return time.Unix(0, 0).Add(time.Duration(float64(w.now) * rate * float64(time.Microsecond)))
 	}
-	p.leaseKeeper = &leaseKeeper{p: p, k: k, l: lessor.New(lessor.Options{Clock: clock, CheckpointInterval: checkpointEvery, Grace: grace})}
+	o := lessor.Options{Clock: clock, CheckpointInterval: checkpointEvery}
+	if !w.plan.defaultGrace {
+		o.Grace, o.MaxAge = grace, grace*3/4
+	}
+	p.leaseKeeper = &leaseKeeper{p: p, k: k, l: lessor.New(o)}
 	p.leaseKeeper.scheduleNext()
 }
 

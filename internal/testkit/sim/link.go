@@ -24,6 +24,8 @@ type link struct {
 	dying       bool // the connection will break
 	gone        bool
 	tries       int
+	brokeAt     instant  // when the last connection ended; 0 if there was none
+	refused     bool     // the member was told that the last dial was refused
 	queue       []packet // packets to send once connected
 	last        instant  // when the last packet arrives, to keep the order
 	lastRefusal string   // the last refusal that was reported
@@ -43,6 +45,8 @@ const (
 	idleTimeout = 5 * second
 	firstPause  = 100 * millisecond
 	lastPause   = 2 * second
+	redialPause = election / 50
+	redialTime  = 2 * election
 )
 
 func (x *network) link(p *process, to cluster.NodeID, addr string) *link {
@@ -52,10 +56,34 @@ func (x *network) link(p *process, to cluster.NodeID, addr string) *link {
 }
 
 // drop closes the link for good.
-func (l *link) drop() { l.gone, l.far, l.queue = true, nil, nil }
+func (l *link) drop() {
+	l.end(wire.PeerHungUp)
+	l.gone, l.queue = true, nil
+}
+
+// end ends the connection, if there is one. The peer notices that after the packets in
+// flight, or only by its timeout if nothing reaches it.
+func (l *link) end(e wire.LinkEvent) {
+	x, far := l.x, l.far
+	if far == nil {
+		return
+	}
+	l.far, l.brokeAt = nil, x.w.now
+	if from := l.from.node; e == wire.PeerTimedOut || from.poweredOff || !x.passes(from.host, far.node.host) {
+		far.tellLink(l.from.self.NodeID, wire.PeerTimedOut, idleTimeout)
+		return
+	}
+	far.tellLink(l.from.self.NodeID, e, max(l.last-x.w.now, x.transit()))
+}
 
 // Send implements member.Network.
 func (p *process) Send(to cluster.NodeID, b *wire.Batch) {
+	p.checkPreVotes(b)
+	p.send(to, b)
+}
+
+// send sends a batch of the member or of its log writer.
+func (p *process) send(to cluster.NodeID, b *wire.Batch) {
 	l := p.links[to]
 	if !p.alive() {
 		return
@@ -107,6 +135,9 @@ func (l *link) dial(d instant) {
 			return
 		}
 		l.far, l.hello, l.tries, l.lastRefusal, l.dying = far, l.from.view.Hello(), 0, "", false
+		l.refused = false
+		l.from.tellLink(l.to, wire.DialAnswered, 0)
+		far.tellLink(l.from.self.NodeID, wire.PeerConnected, 0)
 		queue := l.queue
 		l.queue = nil
 		for _, k := range queue {
@@ -133,6 +164,16 @@ func (l *link) failed(err error) {
 	}
 	for len(l.queue) > 0 && l.queue[0].at < l.x.w.now-maxQueueAge {
 		l.queue = l.queue[1:]
+	}
+	if l.x.refuses(l.from, l.addr) {
+		if !l.refused {
+			l.refused = true
+			l.from.tellLink(l.to, wire.DialRefused, 0)
+		}
+		if l.brokeAt > 0 && l.x.w.now-l.brokeAt < redialTime {
+			l.dial(redialPause)
+			return
+		}
 	}
 	if len(l.queue) > 0 {
 		l.reportUnreachable()
@@ -163,15 +204,16 @@ func (l *link) breakSoon(d instant) {
 		if !far.dead && l.x.at(l.from, l.addr) == far {
 			return // reachable again in time
 		}
-		l.disconnect()
+		l.disconnect(wire.PeerTimedOut)
 	})
 }
 
-// disconnect reports to the member that the connection is broken, and dials again.
-func (l *link) disconnect() {
-	l.far = nil
+// disconnect reports to the member that the connection is broken, and dials again. The peer
+// is told e.
+func (l *link) disconnect(e wire.LinkEvent) {
+	l.end(e)
 	l.reportUnreachable()
-	l.dial(firstPause)
+	l.dial(0)
 }
 
 // transmit sends a packet. The packet may be lost, arrive twice or overtake others.
@@ -215,7 +257,7 @@ func (l *link) arrive(far *process, k packet, d instant) {
 	far.input("message", d, func() {
 		if far.view.RolledBack(hello) != nil {
 			if l.far == far {
-				l.disconnect()
+				l.disconnect(wire.PeerHungUp)
 			}
 			return
 		}
@@ -231,5 +273,6 @@ func (l *link) arrive(far *process, k packet, d instant) {
 		far.noteResponses(from.NodeID, b)
 		l.x.w.traceBatch(from.Name, far.node.host, b)
 		far.m.Messages(from.NodeID, b)
+		far.noteLeader(l.from, hello, b)
 	})
 }

@@ -22,6 +22,8 @@ type network struct {
 	blocked   map[[2]string]bool // the first host can't open or use a connection to the second
 	noAppends map[string]bool    // hosts that get heartbeats, but no log entries
 
+	rejectedUntil map[[2]string]instant // until when connections from the first host to the second are refused
+
 	loss    float64 // probability that a message is lost
 	twice   float64 // probability that it arrives twice
 	reorder float64 // probability that it may overtake others
@@ -33,6 +35,7 @@ func newNetwork(w *World) network {
 	return network{
 		w: w, rng: rand.New(rand.NewPCG(w.seed, 3)),
 		cut: map[[2]string]bool{}, blocked: map[[2]string]bool{}, noAppends: map[string]bool{},
+		rejectedUntil: map[[2]string]instant{},
 	}
 }
 
@@ -43,6 +46,7 @@ func (x *network) reconnect() {
 	clear(x.cut)
 	clear(x.blocked)
 	clear(x.noAppends)
+	clear(x.rejectedUntil)
 }
 
 // repair ends all faults of the network.
@@ -72,7 +76,7 @@ func (x *network) separate(a, b *node) {
 // packets don't pass in both directions.
 func (x *network) at(from *process, addr string) *process {
 	for _, n := range x.w.nodes {
-		if n.host != addr || x.blocked[[2]string{from.node.host, addr}] {
+		if n.host != addr || x.blocked[[2]string{from.node.host, addr}] || x.rejects(from.node.host, addr) {
 			continue
 		}
 		if !n.up() || n.paused() || !x.passes(from.node.host, addr) || !x.passes(addr, from.node.host) {
@@ -121,6 +125,10 @@ func (p *process) checkPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	r := p.view.CheckPeer(peer, inbound)
 	if p.view.IsNews(peer, r) {
 		p.input("met", 0, func() { p.m.PeerConnected(peer) })
+	}
+	if l := p.peerLinks[peer.Self.NodeID]; r == nil {
+		l.epoch = max(l.epoch, peer.Epoch)
+		p.peerLinks[peer.Self.NodeID] = l
 	}
 	if p.view.InOtherCluster(peer, r) {
 		p.input("met a stranger", 0, func() { p.m.OtherClusterSeen(peer.Self, peer.ClusterID) })

@@ -39,6 +39,8 @@ type node struct {
 	twin    *node   // the node whose disk it has a copy of; nil if the disk is its own
 	refused bool    // other members refused its disk as old, so it must not start again
 
+	poweredOff bool // it is silent, and doesn't even refuse connections
+
 	givenUp bool // the cluster was re-formed without its member
 
 	skew        float64 // of its clock: 2 means that a tick takes twice the time
@@ -65,6 +67,7 @@ func (n *node) start() {
 		return
 	}
 	n.boots++
+	n.poweredOff = false
 	p := newProcess(n)
 	n.proc = p
 	n.disk.attach(p)
@@ -102,7 +105,7 @@ func (n *node) kill() {
 
 // crash simulates a power failure.
 func (n *node) crash(mode crashfs.Mode, seed uint64) {
-	n.fs = n.fs.Crash(mode, seed)
+	n.fs, n.poweredOff = n.fs.Crash(mode, seed), true
 	if n.up() {
 		n.proc.discard()
 	}
@@ -149,8 +152,10 @@ type process struct {
 	applied uint64 // index of the last entry given to the applier
 	shown   uint64 // applied index of the last seen membership
 
-	ticks    int
-	evidence map[cluster.NodeID]evidence
+	ticks     int
+	evidence  map[cluster.NodeID]evidence
+	peerLinks map[cluster.NodeID]peerLink
+	contact   leaderContact
 
 	progress struct{ applied, committed uint64 } // as last published by the member
 
@@ -166,6 +171,7 @@ func newProcess(n *node) *process {
 	return &process{
 		node: n, boots: n.boots, links: map[cluster.NodeID]*link{}, peers: map[cluster.NodeID]string{},
 		waiting: map[uint64]*attempt{}, reading: map[uint64]*attempt{}, evidence: map[cluster.NodeID]evidence{},
+		peerLinks: map[cluster.NodeID]peerLink{},
 	}
 }
 
@@ -211,7 +217,7 @@ func (p *process) boot() error {
 	}
 	p.m = m
 	applied, _ := m.Indexes()
-	p.writer = member.Writer{Log: p.log, Restore: p.restore, Send: p.Send}
+	p.writer = member.Writer{Log: p.log, Restore: p.restore, Send: p.send}
 	p.applier = &member.Applier{Self: p.self.NodeID, Machine: p.machine, Snapshots: p.store, TakeWaiter: p.take}
 	w.logf("%s is up: boot %d, %s, applied %d, log to %d", n.host, n.boots, p.view.Stage, applied, p.log.LastIndex())
 	m.Drive()
@@ -255,7 +261,7 @@ func (p *process) settle() {
 	case p.dead:
 	case p.afterCrash != nil:
 		p.node.w.logf("%s loses power in the midst of it", p.node.host)
-		p.node.fs = p.afterCrash
+		p.node.fs, p.node.poweredOff = p.afterCrash, true
 		p.discard()
 	case p.why != nil:
 		p.end(p.why)
@@ -268,7 +274,7 @@ func (p *process) end(err error) {
 	n := p.node
 	switch {
 	case p.afterCrash != nil:
-		n.fs = p.afterCrash
+		n.fs, n.poweredOff = p.afterCrash, true
 	default:
 		n.w.logf("%s ended: %v", n.host, err)
 		n.fs = n.fs.Kill()

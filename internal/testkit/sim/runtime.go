@@ -3,10 +3,12 @@ package sim
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -21,6 +23,9 @@ func (p *process) Append(j member.AppendJob) {
 		return
 	}
 	p.node.w.checker.appending(p, j)
+	for _, o := range j.Append.Durable {
+		p.checkPreVotes(o.Batch)
+	}
 	p.appends = append(p.appends, j)
 	p.write()
 }
@@ -147,6 +152,11 @@ func (p *process) Later(work, done func()) {
 	})
 }
 
+// After implements member.Workers. The timer runs at the speed of the node's clock.
+func (p *process) After(d time.Duration, done func()) {
+	p.input("timer", instant(float64(d.Microseconds())*p.node.skew), done)
+}
+
 // SetPeers implements member.Network. As in the transport, a peer that is removed
 // also loses its connection to this process.
 func (p *process) SetPeers(addrs map[cluster.NodeID]string) {
@@ -155,7 +165,7 @@ func (p *process) SetPeers(addrs map[cluster.NodeID]string) {
 	for _, q := range p.node.w.running() {
 		l := q.links[p.self.NodeID]
 		if _, stays := p.peers[q.self.NodeID]; l != nil && l.far == p && !stays && old[q.self.NodeID] != "" {
-			l.disconnect()
+			l.disconnect(wire.PeerHungUp)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(p.links)) {
@@ -205,6 +215,9 @@ func (p *process) ReadDone(r replica.ReadDone) {
 func (p *process) Emit(e event.Event) {
 	p.node.w.logf("%s: %s", p.node.host, e.Text())
 	p.node.w.countEvent(p, e)
+	if l, ok := e.(event.LeaderChanged); ok && l.Leader == 0 {
+		p.checkEvidence("forgets its leader")
+	}
 }
 
 // Warn implements member.Watcher.

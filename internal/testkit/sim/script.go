@@ -42,6 +42,9 @@ type kind struct {
 	do     func(*World, Fault)
 }
 
+// minSkew is the skew of the fastest clock.
+const minSkew = 0.5
+
 // kinds lists the possible faults and operator commands. An entry is chosen with a
 // probability in proportion to its weight.
 var kinds = []kind{
@@ -63,7 +66,7 @@ var kinds = []kind{
 	{"full disk", 2, func(w *World, f Fault) { w.node(f.A).disk.full = true }},
 	{"mended disk", 4, func(w *World, f Fault) { w.node(f.A).repairDisk() }},
 	{"failing disk", 4, (*World).failLater},
-	{"clock", 3, func(w *World, f Fault) { w.node(f.A).skew = 0.5 + float64(f.N%16)/10 }},
+	{"clock", 3, func(w *World, f Fault) { w.node(f.A).skew = minSkew + float64(f.N%16)/10 }},
 	{"pause", 5, func(w *World, f Fault) { w.node(f.A).pause(instant(f.N%4000) * millisecond) }},
 	{"join", 9, func(w *World, _ Fault) { w.ops.join() }},
 	{"leave", 3, (*World).leave},
@@ -72,6 +75,10 @@ var kinds = []kind{
 	{"trigger", 30, (*World).addTrigger},
 	{"kill the leader", 6, func(w *World, _ Fault) { w.onLeader((*node).kill) }},
 	{"isolate the leader", 6, func(w *World, _ Fault) { w.onLeader(w.isolate) }},
+	{"restart the leader", 3, (*World).restartLeader},
+	{"feign a crash of the leader", 6, (*World).feignLeaderCrash},
+	{"restart the leader's proxy", 2, (*World).restartLeadersProxy},
+	{"restart all proxies", 2, (*World).restartAllProxies},
 	{"wipe", 8, (*World).wipe},
 	{"backup", 12, (*World).backup},
 	{"restore", 10, (*World).restore},
@@ -96,6 +103,7 @@ var kinds = []kind{
 var keyKinds = []kind{
 	{"compact", 14, (*World).compact},
 	{"isolate the leader", 8, func(w *World, _ Fault) { w.onLeader(w.isolate) }},
+	{"feign a crash of the leader", 8, (*World).feignLeaderCrash},
 	{"pause the leader", 8, func(w *World, f Fault) { w.onLeader(func(n *node) { n.pause(instant(f.N%6000) * millisecond) }) }},
 }
 

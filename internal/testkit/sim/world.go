@@ -70,6 +70,7 @@ type plan struct {
 	zones         int            // number of zones; 0 means that nodes have none
 	policy        cluster.Policy // policy in the configuration of every node
 	keyspace      bool           // the state machine is an etcd-compatible store
+	defaultGrace  bool           // the lessors use the times of real members; set only by scenarios
 }
 
 // keyspaces sets how often the etcd-compatible store is simulated: in one of this many

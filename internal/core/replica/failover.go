@@ -1,0 +1,247 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Raft replaces a leader that has been silent for an election timeout. A crashed process is
+// not merely silent: its connections are closed, and its port refuses new ones. This file
+// uses that evidence to hold the election early, which is called a failover.
+//
+// The evidence may be false, so three rules protect a leader that works:
+//
+//   - The connections must be gone in both directions. If a proxy in front of the leader
+//     restarts, the connections that the leader has dialled stay open.
+//   - The evidence must last for waitSteps. The leader dials again at each step, so it
+//     refutes the evidence if a proxy returns in that time. The wait starts again when any
+//     peer connects: this member's own port may have been unreachable until then.
+//   - A member votes early only if it has the evidence itself. The election begins with a
+//     pre-vote, so a minority can't raise the term.
+//
+// A failover changes only the time of an election. Raft's safety doesn't depend on it, and
+// if it fails, raft's own timer starts the next election.
+
+// The times of a failover are counted in steps, because ticks are too long.
+const (
+	// stepsPerTimeout is the number of steps in an election timeout. A failover ends after
+	// that time.
+	stepsPerTimeout = 50
+	// waitSteps is how long the evidence must last before this member forgets its leader.
+	// Package lessor relies on this minimum time between two leaders.
+	waitSteps = 7
+	// yieldSteps is how long this member doesn't campaign after it has granted a pre-vote.
+	yieldSteps = 4
+	// retrySteps is how long a candidate waits for other votes after a rejection.
+	retrySteps = 2
+)
+
+// FailoverStep returns the time between two calls of [Replica.FailoverTick]. A member must
+// dial a peer at least as often after it has lost the connection.
+func FailoverStep(electionTimeout time.Duration) time.Duration {
+	return electionTimeout / stepsPerTimeout
+}
+
+// link is the state of the connections between this member and a peer.
+type link struct {
+	open    int  // connections that the peer has dialled
+	hungUp  bool // the last of them was closed or reset, and did not time out
+	refused bool // this member's last attempt that had a result was refused
+}
+
+// down reports whether the peer's process seems to have ended.
+func (l link) down() bool { return l.open == 0 && l.hungUp && l.refused }
+
+// failover is a follower's attempt to replace a leader that seems to have crashed. The zero
+// value means that there is none.
+type failover struct {
+	leader    cluster.NodeID
+	term      uint64 // of that leader
+	restarted bool   // a new process of the leader has connected, so the crash is certain
+
+	steps    int    // since the failover began
+	waited   int    // steps for which the evidence has lasted
+	pause    int    // steps until this member may campaign
+	yielded  bool   // this member has left the election to another since its last campaign
+	rejected uint64 // last term in which a voter rejected this member as a candidate
+}
+
+// LinkChanged records an event on the connections to a peer.
+func (r *Replica) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
+	l := r.links[id]
+	switch e {
+	case wire.PeerConnected:
+		l.open++
+		r.failover.waitAgain()
+	case wire.PeerHungUp, wire.PeerTimedOut:
+		l.open, l.hungUp = l.open-1, e == wire.PeerHungUp
+	case wire.DialRefused, wire.DialAnswered:
+		l.refused = e == wire.DialRefused
+	}
+	r.links[id] = l
+	r.watchLeaderLink()
+}
+
+// waitAgain restarts the wait, unless the crash is certain.
+func (f *failover) waitAgain() {
+	if !f.restarted {
+		f.waited = 0
+	}
+}
+
+// PeerRestarted records that a new process of the peer has connected. It must be called
+// before that process's messages are passed to Step. No process continues the term of an
+// earlier one, so a leader that has restarted needs to be replaced, although it responds.
+func (r *Replica) PeerRestarted(id cluster.NodeID) {
+	if id == cluster.NodeID(r.basic.Lead) {
+		r.beginFailover()
+	}
+	if f := &r.failover; f.leader == id {
+		f.restarted, f.waited = true, max(f.waited, waitSteps-1)
+	}
+}
+
+// watchLeaderLink begins a failover if the leader seems to be down. It runs when a link or
+// the leader changes.
+func (r *Replica) watchLeaderLink() {
+	if r.basic.Lead != raft.None && r.basic.GetTerm() != r.failover.term {
+		r.failover = failover{} // the election is over
+	}
+	if r.links[cluster.NodeID(r.basic.Lead)].down() {
+		r.beginFailover()
+	}
+}
+
+func (r *Replica) beginFailover() {
+	if !r.FailingOver() {
+		r.failover = failover{leader: cluster.NodeID(r.basic.Lead), term: r.basic.GetTerm()}
+	}
+}
+
+// FailingOver reports whether a failover is in progress. While it is, the caller must call
+// [Replica.FailoverTick] at intervals of [FailoverStep].
+func (r *Replica) FailingOver() bool { return r.failover.leader != 0 }
+
+// hasEvidence reports whether the leader of the failover still seems to have crashed.
+func (r *Replica) hasEvidence() bool {
+	return r.failover.restarted || r.links[r.failover.leader].down()
+}
+
+// FailoverTick advances the time of a failover by one step.
+func (r *Replica) FailoverTick() {
+	if !r.FailingOver() {
+		return
+	}
+	f, now := &r.failover, r.raft.BasicStatus() // r.basic is updated only in Effects
+	f.steps++
+	f.pause = max(f.pause-1, 0)
+	switch {
+	case f.steps > stepsPerTimeout, now.Lead != raft.None && (now.GetTerm() != f.term || !r.hasEvidence()):
+		*f = failover{}
+		return
+	case !r.hasEvidence():
+		f.waited = 0
+		return
+	}
+	if f.waited++; f.waited < waitSteps {
+		return
+	}
+	if now.Lead != raft.None {
+		_ = r.raft.ForgetLeader() // never fails on a follower
+	}
+	if r.hasTurn() && r.mayCampaignEarly(now) {
+		f.yielded = false
+		_ = r.raft.Campaign() // a member that can't campaign yet tries again at its next turn
+	}
+}
+
+// hasTurn reports whether this member is the one to campaign at this step. The voters take
+// turns, so that they don't split the vote, and a voter whose log is behind costs one step.
+// The first turn is one step after the wait, when the others have forgotten the leader too.
+func (r *Replica) hasTurn() bool {
+	order, turn := r.successors(), r.failover.waited-waitSteps-1
+	if turn < 0 || len(order) == 0 {
+		return false
+	}
+	return turn%len(order) == slices.Index(order, r.cfg.Self.ID)
+}
+
+// successors returns the voters other than the crashed leader, in the order in which they
+// campaign. Voters in the policy's leader zones come first, to save a later transfer.
+func (r *Replica) successors() []cluster.NodeID {
+	policy := r.policy()
+	rank := func(id cluster.NodeID) int {
+		m, _ := r.membership.Member(id)
+		return policy.ZoneRank(m.Zone)
+	}
+	ids := slices.DeleteFunc(r.membership.Voters(), func(id cluster.NodeID) bool { return id == r.failover.leader })
+	slices.SortFunc(ids, func(a, b cluster.NodeID) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) })
+	return ids
+}
+
+// mayCampaignEarly reports whether a campaign would disturb no election that may still
+// succeed. Once the term has risen, only a candidate that was rejected tries again, and only
+// after the other voters have had the time to write their votes.
+func (r *Replica) mayCampaignEarly(now raft.BasicStatus) bool {
+	f := &r.failover
+	if f.pause > 0 || r.delaysCampaign() {
+		return false
+	}
+	return now.GetTerm() == f.term || now.GetTerm() == f.rejected && r.votes.writing == 0 && r.tick >= r.votes.until
+}
+
+// admitInFailover records what the incoming message m means for a failover. It reports
+// whether raft may handle m.
+func (r *Replica) admitInFailover(m *raftpb.Message) bool {
+	f := &r.failover
+	if !r.FailingOver() {
+		return true
+	}
+	switch m.GetType() {
+	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
+		if m.GetTerm() == f.term {
+			f.waitAgain()
+		}
+	case raftpb.MsgPreVote:
+		if !r.evidenceLasted() {
+			return false // raft would grant it if the evidence was refuted after ForgetLeader
+		}
+		if r.yieldsTo(m) {
+			f.yielded, f.pause = true, yieldSteps
+		}
+	case raftpb.MsgPreVoteResp:
+		return m.GetReject() || r.evidenceLasted() && !f.yielded
+	case raftpb.MsgVoteResp:
+		if m.GetReject() && m.GetTerm() > f.rejected {
+			f.rejected, f.pause = m.GetTerm(), retrySteps
+		}
+	}
+	return true
+}
+
+// evidenceLasted reports whether this member may take part in an early election.
+func (r *Replica) evidenceLasted() bool { return r.hasEvidence() && r.failover.waited >= waitSteps }
+
+// yieldsTo reports whether this member leaves the election to the sender of the pre-vote
+// request m. Raft lets any number of members win a pre-vote, and they would split the vote.
+// If two requests cross, the member with the longer log goes on, or else the earlier
+// successor. The followers of one leader rarely differ in the term of their last entry, so
+// it is not compared.
+func (r *Replica) yieldsTo(m *raftpb.Message) bool {
+	now := r.raft.BasicStatus()
+	switch {
+	case m.GetTerm() <= now.GetTerm() || m.GetIndex() < r.last:
+		return false // raft rejects the request
+	case m.GetIndex() > r.last || now.RaftState != raft.StatePreCandidate:
+		return true
+	}
+	order := r.successors()
+	return slices.Index(order, cluster.NodeID(m.GetFrom())) < slices.Index(order, r.cfg.Self.ID)
+}
