@@ -4,10 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,71 +18,6 @@ func tryPut(c *clientv3.Client, key, value string) bool {
 	defer cancel()
 	_, err := c.Put(ctx, key, value)
 	return err == nil
-}
-
-// cable is a TCP proxy in front of a member's peer port. A test can cut its connections.
-type cable struct {
-	l  net.Listener
-	to string
-
-	mu    sync.Mutex
-	conns map[net.Conn]bool
-}
-
-func newCable(t *testing.T, to string) *cable {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &cable{l: l, to: to, conns: map[net.Conn]bool{}}
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for {
-			in, err := l.Accept()
-			if err != nil {
-				return
-			}
-			wg.Go(func() { c.carry(in) })
-		}
-	})
-	t.Cleanup(func() {
-		_ = l.Close() // ends the accepting
-		c.cut()
-		wg.Wait()
-	})
-	return c
-}
-
-func (c *cable) carry(in net.Conn) {
-	out, err := net.Dial("tcp", c.to)
-	if err != nil {
-		_ = in.Close() // the other side sees it
-		return
-	}
-	c.mu.Lock()
-	c.conns[in], c.conns[out] = true, true
-	c.mu.Unlock()
-	var wg sync.WaitGroup
-	pipe := func(dst, src net.Conn) {
-		_, _ = io.Copy(dst, src) // ends when either end does
-		_, _ = dst.Close(), src.Close()
-	}
-	wg.Go(func() { pipe(in, out) })
-	wg.Go(func() { pipe(out, in) })
-	wg.Wait()
-	c.mu.Lock()
-	delete(c.conns, in)
-	delete(c.conns, out)
-	c.mu.Unlock()
-}
-
-// cut breaks every connection that is up.
-func (c *cable) cut() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for conn := range c.conns {
-		_ = conn.Close() // that is the point
-	}
 }
 
 // A snapshot stream that is cut again and again goes on where it stopped, and
@@ -100,7 +33,7 @@ func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	}
 	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
 	line := newCable(t, n2.peer)
-	n2.args = append(n2.args, "--peer-advertise", line.l.Addr().String())
+	n2.args = append(n2.args, "--peer-advertise", line.addr)
 	n2.start()
 	for range 4 {
 		before := strings.Count(n2.Output(), "snapshot at index")

@@ -92,10 +92,10 @@ func TestVoterBehindFirewallIsReplaced(t *testing.T) {
 	for i := range 4 {
 		m := newMember(t, fmt.Sprint("n", i+1), "--single")
 		if i > 0 {
-			m.args = []string{"--join-only", "--seeds", cables[ms[0]].l.Addr().String()}
+			m.args = []string{"--join-only", "--seeds", cables[ms[0]].addr}
 		}
 		cables[m] = newCable(t, m.peer)
-		m.start("--peer-advertise", cables[m].l.Addr().String())
+		m.start("--peer-advertise", cables[m].addr)
 		ms = append(ms, m)
 		if i == 2 {
 			voters(t, m, 3)
