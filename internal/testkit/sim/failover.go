@@ -153,10 +153,10 @@ func (p *process) noteLeader(from *process, hello wire.Hello, b *wire.Batch) {
 // election, on the fastest clock. A leader renews leases without a quorum for that long.
 const minWait = instant(float64(lessor.DefaultMaxAge/time.Microsecond) * minSkew)
 
-// checkPreVotes checks the pre-votes that p grants in a batch.
+// checkPreVotes checks the pre-votes for a new term that p grants in a batch.
 func (p *process) checkPreVotes(b *wire.Batch) {
 	for _, m := range b.Raft {
-		if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() {
+		if m.GetType() == raftpb.MsgPreVoteResp && !m.GetReject() && m.GetTerm() > p.contact.term {
 			p.checkEvidence("grants a pre-vote")
 		}
 	}
