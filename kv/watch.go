@@ -10,10 +10,14 @@ import (
 // this ID.
 var ErrWatchExists = watch.ErrExists
 
+// WatchEventBytes is the approximate memory use of an event without its keys and values.
+const WatchEventBytes = watch.EventBytes
+
 type (
 	// Watches is a group of watches with one reader, such as the watches of one gRPC
 	// stream. The methods Add and Remove change the group. Next waits for the next
-	// [WatchBatch]; Poll, with Ready, returns it without waiting.
+	// [WatchBatch]; Poll, with Ready, returns it without waiting. PollWithin also lets the
+	// caller limit the memory of the batch.
 	Watches = watch.Group
 
 	// WatchSpec selects the events that a watch receives: those of the keys from Key to

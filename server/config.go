@@ -63,7 +63,7 @@ type Config struct {
 
 	// Auth configures tokens and passwords.
 	Auth Auth
-	// Limits bounds the size of requests and of the store.
+	// Limits bounds the size of requests, of responses in memory, and of the store.
 	Limits Limits
 	// AutoCompaction deletes old revisions. Default: all revisions are kept.
 	AutoCompaction AutoCompaction
@@ -134,7 +134,7 @@ func (a Auth) options(certNames bool) (etcdapi.Authentication, error) {
 	}, nil
 }
 
-// Limits bounds the size of requests and of the store.
+// Limits bounds the size of requests, of responses in memory, and of the store.
 type Limits struct {
 	// TxnOps is the maximum number of operations in a transaction. Default: 128, as in
 	// etcd.
@@ -142,6 +142,10 @@ type Limits struct {
 	// RequestBytes is the maximum size of a write. Default: 1.5 MiB, as in etcd. The
 	// maximum is 30 MiB.
 	RequestBytes int
+	// ResponseBytes is the memory that responses above 32 KiB may use together until they are
+	// sent. Further requests for such responses wait. A response that is larger by itself is
+	// sent too. Default: a quarter of GOMEMLIMIT, or 256 MiB if that is not set.
+	ResponseBytes int64
 	// QuotaBytes is the maximum size of this member's store. When it is reached, the
 	// alarm NOSPACE is raised, and no member accepts puts until the alarm is cleared.
 	// With 0 or less there is no quota, and the member accepts no writes while its disk
@@ -270,6 +274,9 @@ func (c Config) validate() error {
 	}
 	if n := c.Limits.RequestBytes; n < 0 || n > maxRequestBytes {
 		return invalid("--max-request-bytes %d: want 1 byte to 30 MiB (%d)", n, maxRequestBytes)
+	}
+	if c.Limits.ResponseBytes < 0 {
+		return invalid("--response-memory-bytes %d: want a positive number", c.Limits.ResponseBytes)
 	}
 	if a := c.AutoCompaction; a.Period < 0 || a.Revisions < 0 || a.Period > 0 && a.Revisions > 0 {
 		return invalid("automatic compaction (--auto-compaction-mode, --auto-compaction-retention): want a period or a number of revisions, and one of them")

@@ -228,7 +228,7 @@ func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
 	case codes.Unavailable:
 		e.Code, e.Message, code = "no_leader", "it is not known now who may change the cluster: "+st.Message(), http.StatusServiceUnavailable
 	case codes.ResourceExhausted:
-		e.Code, e.Message, code = "overloaded", st.Message()+": too many passwords wait to be checked", http.StatusTooManyRequests
+		e.Code, e.Message, code = "overloaded", st.Message(), http.StatusTooManyRequests
 	default:
 		e.Code, e.Message = "permission_denied", st.Message()+": only root may change the cluster while authentication is enabled"
 	}

@@ -24,10 +24,11 @@ type instrumentedNode struct {
 	store   *kv.Store
 	metrics *metrics.Metrics
 	monitor *hashcheck.Monitor
+	waits   func() []event.Reason // about the requests of clients
 }
 
 // Why returns what the node is waiting for, plus a reason for each raised alarm, for
-// members whose data differs, and for an unfinished migration.
+// members whose data differs, for an unfinished migration, and for requests that wait.
 func (n instrumentedNode) Why() []event.Reason {
 	var stored []event.Reason
 	if alarms := n.store.Alarms(); len(alarms) > 0 {
@@ -37,7 +38,7 @@ func (n instrumentedNode) Why() []event.Reason {
 	if n.Glance().Leader == 0 {
 		diagnose.AfterElection(stored)
 	}
-	return slices.Concat(n.member.Why(), n.monitor.Why(), stored)
+	return slices.Concat(n.member.Why(), n.monitor.Why(), stored, n.waits())
 }
 
 // Propose passes the command to the node, and counts failed proposals in the metrics.
@@ -64,10 +65,19 @@ type instrumentedStore struct {
 	metrics *metrics.Metrics
 }
 
-// Range reads from the store, and records the duration in the metrics.
-func (s instrumentedStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+// RangeWithin reads from the store, and records the duration in the metrics. A read that only
+// finds out how much memory it needs is not recorded.
+func (s instrumentedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	start := time.Now()
-	resp, err := s.Store.Range(ctx, r)
-	s.metrics.Ranges.Observe(time.Since(start), err)
+	resp, err := s.Store.RangeWithin(ctx, r, maxBytes)
+	if maxBytes > 0 && !needsMemory(err) {
+		s.metrics.Ranges.Observe(time.Since(start), err)
+	}
 	return resp, err
+}
+
+// needsMemory reports whether a read has to be repeated with more memory.
+func needsMemory(err error) bool {
+	_, ok := errors.AsType[*kv.SizeError](err)
+	return ok
 }

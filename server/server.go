@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/lessor"
 	"github.com/musterhq/muster/internal/migration"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/hashcheck"
@@ -68,6 +69,7 @@ type Server struct {
 	metrics   *metrics.Metrics
 	tracer    *tracing.Tracer // nil: tracing is off
 	quota     *quota.Quota    // nil: none
+	budget    *budget.Budget
 	leases    *lessor.Keeper
 	monitor   *hashcheck.Monitor
 	migrator  *migration.Migrator
@@ -172,7 +174,6 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	monitor := &hashcheck.Monitor{Node: node, Store: store}
 	s := &Server{
 		cfg: cfg, log: cfg.Node.Logger, store: store, callbacks: cb, metrics: cb.metrics, tracer: tracer,
-		node:      instrumentedNode{node, store, cb.metrics, monitor},
 		monitor:   monitor,
 		inProcess: gateway.NewInProcess(), peerTimeout: time.Second,
 		done: make(chan struct{}), begun: make(chan struct{}),
@@ -181,6 +182,8 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	monitor.Log = s.log
+	s.node = instrumentedNode{node, store, cb.metrics, monitor, s.whyRequestsWait}
+	s.budget = budget.New(cfg.Limits.responseBytes(), s.log)
 	s.background, s.endBackground = context.WithCancel(context.Background())
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log, CompareMembers: monitor.CompareNow}
@@ -197,6 +200,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 		CheckData: s.checkData,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(),
+		Budget:     s.budget, Relay: s.relay,
 	}
 	if cfg.Limits.QuotaBytes > 0 {
 		s.quota = quota.New(cfg.Limits.QuotaBytes, store)
@@ -208,7 +212,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
 		Node: s.node, Store: store, Size: store.Size, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
-		DataCompared:  monitor.Compared,
+		DataCompared: monitor.Compared, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords,
 		MusterVersion: muster.Version, EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS

@@ -188,16 +188,21 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newRigAt(t, l, func(*Config) {})
+}
+
+func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
+	t.Helper()
 	fs := vfs.NewMem()
 	if err := fs.MkdirAll("data", 0o755); err != nil {
 		t.Fatal(err)
 	}
 	store := kv.New(kv.Options{FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if _, err := store.Open("data"); err != nil {
-		t.Fatal(err)
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
 		t.Fatal(err)
 	}
 	addr := l.Addr().String()
@@ -211,7 +216,9 @@ func newRig(t *testing.T) *rig {
 		},
 	}}
 	cb := &callbacks{store: store, metrics: metrics.New(false)}
-	s := newServer(Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}, n, store, cb, etcdapi.Authentication{}, nil)
+	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
+	change(&cfg)
+	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, nil)
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {

@@ -95,19 +95,25 @@ type tracedStore struct {
 	tracer *tracing.Tracer
 }
 
-// Range implements etcdapi.Store.
-func (s tracedStore) Range(ctx context.Context, r *pb.RangeRequest) (resp *pb.RangeResponse, err error) {
-	err = s.tracer.ReadStore(ctx, func() error {
-		resp, err = s.Store.Range(ctx, r)
-		return err
-	})
-	return resp, err
+// RangeWithin implements etcdapi.Store.
+func (s tracedStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
+	if maxBytes <= 0 { // it only measures the response
+		return s.Store.RangeWithin(ctx, r, maxBytes)
+	}
+	return traceRead(ctx, s.tracer, func() (*pb.RangeResponse, error) { return s.Store.RangeWithin(ctx, r, maxBytes) })
 }
 
-// ReadTxn implements etcdapi.Store.
-func (s tracedStore) ReadTxn(ctx context.Context, r *pb.TxnRequest) (resp *pb.TxnResponse, err error) {
-	err = s.tracer.ReadStore(ctx, func() error {
-		resp, err = s.Store.ReadTxn(ctx, r)
+// ReadTxnWithin implements etcdapi.Store.
+func (s tracedStore) ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
+	return traceRead(ctx, s.tracer, func() (*pb.TxnResponse, error) { return s.Store.ReadTxnWithin(ctx, r, maxBytes) })
+}
+
+// traceRead calls read in a span. A read that needs more memory does not count as failed.
+func traceRead[Resp any](ctx context.Context, t *tracing.Tracer, read func() (Resp, error)) (resp Resp, err error) {
+	_ = t.ReadStore(ctx, func() error {
+		if resp, err = read(); needsMemory(err) {
+			return nil
+		}
 		return err
 	})
 	return resp, err

@@ -31,7 +31,7 @@ type steps map[string]func(*world)
 
 func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
-		alarmAdvice, diskAdvice)
+		alarmAdvice, requestAdvice, diskAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must
@@ -241,6 +241,7 @@ var followedElsewhere = map[string]string{
 	"internal/core/membership TestAdviceEndsShortWaits": "next stopping start:wiped no_quorum no_leader:membership " +
 		"change_pending no_standby:stop would_lose_quorum:stop is_leader",
 	"internal/testkit/sim TestRepairEndsVoterStuck":            "voter_stuck again:stuck",
+	"server TestManyLoginsAllSucceed":                          "passwords_waiting",
 	"test/process TestJoinNeedsApproval":                       "not_approved:self",
 	"test/process TestUpgradeKeepsJoiningOpen":                 "join_open",
 	"test/scenario TestMajorityWithDamagedSnapshots":           "damage_needs_snapshot",

@@ -43,6 +43,7 @@ type world struct {
 	hosts    map[string]*host
 	ca       *testcert.Authority
 	policy   cluster.Policy // of new clusters
+	lister   lister
 
 	hasData     bool   // dataKey was written, and must not be lost
 	twoClusters bool   // the nodes need not end up in one cluster

@@ -79,7 +79,7 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	}
 	log = log.With("node", cfg.Node.Name)
 	if a.env["GOMEMLIMIT"] == "" {
-		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes))
+		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes, cfg.Limits.ResponseBytes))
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

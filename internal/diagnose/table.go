@@ -46,6 +46,7 @@ var table = []struct {
 	{"No leader, and connections between members", networkRows},
 	{"Restored nodes and different histories", restoreRows},
 	{"Alarms", alarmRows},
+	{"Requests that wait", requestRows},
 	{"Migration", migrationRows},
 	{"Refused connections", connectionRows},
 	{"Snapshots and the disk", diskRows},

@@ -55,14 +55,15 @@ var allowed = []struct {
 	{1, "server/internal/lockapi", ""},
 	{1, "server/internal/tracing", "cluster statemachine internal/timeline"},
 	{4, "internal/lessor", "cluster statemachine kv"},
-	{0, "server/internal/gateway", ""},
+	{0, "server/internal/budget", ""},
+	{1, "server/internal/gateway", "server/internal/budget"},
 	{0, "server/internal/listener", ""},
 	{0, "server/internal/quota", ""},
-	{1, "server/internal/middleware", "server/internal/gateway"},
+	{2, "server/internal/middleware", "server/internal/gateway"},
 	{4, "server/internal/compaction", "cluster statemachine kv"},
-	{4, "server/internal/console", "cluster kv"},
+	{4, "server/internal/console", "cluster kv server/internal/budget"},
 	{4, "server/internal/hashcheck", "cluster event kv internal/diagnose"},
-	{4, "server/internal/metrics", "cluster event internal/diagnose kv server/internal/listener internal/network/certs internal/storage/fsys"},
+	{4, "server/internal/metrics", "cluster event internal/diagnose kv server/internal/budget server/internal/listener internal/network/certs internal/storage/fsys"},
 
 	{3, "discovery/spec", "discovery discovery/internal/look discovery/dns discovery/file discovery/multicast"},
 	{4, "internal/core/replica", "cluster event internal/network/wire internal/core/formation internal/core/membership internal/diagnose"},
@@ -79,9 +80,9 @@ var allowed = []struct {
 
 	{7, ".", "internal/repair internal/storage/damage cluster discovery internal/address internal/timeline event statemachine internal/storage/diskio internal/network/wire internal/storage/datadir internal/storage/raftlog internal/storage/snapshot internal/network/transport internal/core/formation internal/core/membership internal/node/member internal/node internal/storage/recovery internal/storage/fsys internal/diagnose"},
 
-	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs internal/storage/diskio internal/storage/etcdsnap internal/migration/record kv"},
+	{8, "server/internal/etcdapi", ". cluster event statemachine internal/network/certs internal/storage/diskio internal/storage/etcdsnap internal/migration/record kv server/internal/budget"},
 	{8, "internal/migration", ". cluster statemachine internal/migration/record internal/storage/etcdsnap kv"},
-	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/migration internal/migration/record internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose internal/storage/fsys server/internal/compaction server/internal/console server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota server/internal/tracing internal/timeline"},
+	{9, "server", ". cluster internal/address event statemachine internal/storage/backup internal/storage/etcdsnap internal/migration internal/migration/record internal/network/certs kv server/internal/etcdapi internal/lessor server/internal/lockapi internal/diagnose internal/storage/fsys server/internal/budget server/internal/compaction server/internal/console server/internal/gateway server/internal/hashcheck server/internal/listener server/internal/metrics server/internal/middleware server/internal/quota server/internal/tracing internal/timeline"},
 	{8, "mustertest", ". cluster event statemachine internal/network/transport"},
 
 	{0, "cmd/muster/internal/systemd", ""},

@@ -46,6 +46,7 @@ type Batch struct {
 	Revision  int64           // for the response header: the revision of the last event, or the store's if history was read
 	Partial   bool            // the last revision continues in the next batch, unless that reports a compaction
 	Compacted int64           // if not 0, the watch was canceled because it needs revisions below this one, which are compacted
+	Needs     int             // if not 0, there are no events, because PollWithin was refused this many bytes for the next revision
 }
 
 // Group is a group of watches with one reader, such as the watches of one gRPC
@@ -61,9 +62,10 @@ type Group struct {
 	wake chan struct{}
 	byID map[int64]*watcher
 
-	scratch []*event   // events that the current call of Poll returns
-	polled  []*watcher // watches that the current call of Poll serves
-	partial partialWatch
+	scratch   []*event   // events that the current call of Poll returns
+	polled    []*watcher // watches that the current call of Poll serves
+	partial   partialWatch
+	readAhead int // if not 0, the number of events of the log that the next call of Poll reads at a time
 
 	// Guarded by hub.mu.
 	ready      []*watcher // watches with undelivered events, first come first served
@@ -84,6 +86,7 @@ type watcher struct {
 	due     []int64 // revisions with undelivered events, ascending, all >= next; at most limits.Due
 	behind  bool    // there may be undelivered events that are not in due
 	ready   bool    // in group.ready
+	paused  bool    // not served until Group.Resume is called
 	removed bool    // Group.Remove was called
 }
 
@@ -154,6 +157,16 @@ func (g *Group) Ready() <-chan struct{} {
 // only while events are read from disk. The errors are [ErrClosed] and those of the
 // disk.
 func (g *Group) Poll() (batch *Batch, more bool, err error) {
+	return g.PollWithin(func(int) bool { return true })
+}
+
+// PollWithin is like Poll, but calls fits with the memory that the batch needs, in bytes,
+// as the batch grows. When fits returns false, the batch ends before the revision that did
+// not fit. If that is its first revision, the batch has Needs instead of events; the revision
+// may turn out to need even more. The watches of such a batch pause until [Group.Resume] is
+// called, while the others go on. But if the batch is Partial, nothing pauses, and the next
+// call tries the rest of the divided revision again.
+func (g *Group) PollWithin(fits func(bytes int) bool) (batch *Batch, more bool, err error) {
 	h := g.hub
 	ws, t := append(g.polled[:0], g.partial.w), g.partial.task()
 	if g.partial.w == nil {
@@ -166,14 +179,19 @@ func (g *Group) Poll() (batch *Batch, more bool, err error) {
 	w := ws[0]
 	r := result{events: t.events, through: t.through, current: t.through}
 	if t.events == nil {
-		if r, err = h.readHistory(w, t); err != nil {
+		if r, err = h.readHistory(w, t, fits); err != nil {
 			return nil, false, err
 		}
 	}
-	batch, err = g.batch(ws, &r)
+	batch, err = g.batch(ws, &r, fits)
 	clear(g.scratch) // let the events be garbage collected
 	if err != nil {
 		return nil, false, err
+	}
+	if g.readAhead = 0; r.refused > 0 {
+		// Many events of the log would be read for each small batch, and dropped unused.
+		g.readAhead = 2*r.scanned + 1
+		return batch, g.cutShort(ws, &r), nil
 	}
 	if g.partial = (partialWatch{}); r.splitAt.Main != 0 {
 		g.partial = partialWatch{w, r.splitAt}
@@ -186,9 +204,22 @@ func (g *Group) Poll() (batch *Batch, more bool, err error) {
 	return batch, h.delivered(g, ws, r.through), nil
 }
 
-// batch returns the events of r as a Batch, or nil if there are none.
-func (g *Group) batch(ws []*watcher, r *result) (*Batch, error) {
-	if r.compacted == 0 && len(r.events) == 0 {
+// Resume ends the pause of watches, and lets the next call of PollWithin begin with them. It
+// ignores IDs of watches that are not paused.
+func (g *Group) Resume(ids []int64) {
+	g.hub.mu.Lock()
+	defer g.hub.unlock()
+	for _, id := range slices.Backward(ids) {
+		if w := g.byID[id]; w != nil && w.paused {
+			w.ready, w.paused = true, false
+			g.ready = slices.Insert(g.ready, 0, w)
+		}
+	}
+}
+
+// batch returns the events of r that fit as a Batch, or nil if r has no events.
+func (g *Group) batch(ws []*watcher, r *result, fits func(bytes int) bool) (*Batch, error) {
+	if r.compacted == 0 && len(r.events) == 0 && r.refused == 0 {
 		return nil, nil
 	}
 	b := &Batch{IDs: make([]int64, len(ws)), Compacted: r.compacted}
@@ -199,16 +230,25 @@ func (g *Group) batch(ws []*watcher, r *result) (*Batch, error) {
 		return b, nil
 	}
 	b.Revision, b.Events = r.current, make([]*mvccpb.Event, 0, len(r.events))
-	if !ws[0].PrevKV {
-		for _, e := range r.events {
+	if ws[0].PrevKV {
+		if err := g.hub.withPrevious(r, fits, func(ev *mvccpb.Event) { b.Events = append(b.Events, ev) }); err != nil {
+			return nil, err
+		}
+	} else {
+		size := 0
+		for i, e := range r.events {
+			if size += e.size(); !fits(size) {
+				r.refuse(i, size)
+				break
+			}
 			b.Events = append(b.Events, e.message())
 		}
-		b.Partial = r.partial()
-		return b, nil
 	}
-	err := g.hub.withPrevious(r, func(ev *mvccpb.Event) { b.Events = append(b.Events, ev) })
-	b.Partial = r.partial()
-	return b, err
+	b.Events = slices.Delete(b.Events, len(r.events), len(b.Events)) // the start of a refused revision
+	if b.Partial = r.partial(); len(b.Events) == 0 {
+		b.Needs, b.Partial = r.refused, g.partial.w != nil
+	}
+	return b, nil
 }
 
 // Next waits for the next batch and returns it. The errors are those of Poll and of

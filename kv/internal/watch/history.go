@@ -37,6 +37,7 @@ type result struct {
 	current   int64         // current revision of the store
 	splitAt   mvcc.Revision // not 0: events also contains the start of the next revision, up to this change
 	compacted int64         // not 0: the watch needs revisions below this one, which are compacted; events is then empty
+	refused   int           // not 0: the revision after through was left out, because the batch may not grow to this size
 
 	limits                    *Limits
 	revisions, bytes, scanned int
@@ -57,7 +58,7 @@ func (r *result) add(e *event) {
 
 // readHistory returns the next events that w has missed. It searches the in-memory
 // changes in t.commits, or the disk if t.commits is nil.
-func (h *Hub) readHistory(w *watcher, t task) (result, error) {
+func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result, error) {
 	db, err := h.acquire()
 	if err != nil {
 		return result{}, err
@@ -68,7 +69,7 @@ func (h *Hub) readHistory(w *watcher, t task) (result, error) {
 		r.addCommits(w, t)
 	} else {
 		d := historyReader{
-			result: r, db: db.DB(), chunks: &h.history,
+			result: r, db: db.DB(), chunks: &h.history, fits: fits,
 			w: w, span: mvcc.SpanOf(w.Key, w.End), from: mvcc.Revision{Main: t.from, Sub: t.fromSub},
 		}
 		err = d.read(db.Revisions())
@@ -108,6 +109,7 @@ type historyReader struct {
 	db     *pebble.DB
 	reader mvcc.Reader
 	chunks *chunkCache
+	fits   func(bytes int) bool
 	w      *watcher
 	span   mvcc.Span // of w
 	from   mvcc.Revision
@@ -127,8 +129,12 @@ func (r *historyReader) read(current, compacted int64) (err error) {
 			err = cerr
 		}
 	}()
+	limits := *r.limits
+	if n := r.w.group.readAhead; n > 0 {
+		limits.Events = min(limits.Events, n)
+	}
 	for at, more := r.from, true; more && at.Main <= current; {
-		c, err := r.chunks.get(at, r.w, func() (*chunk, error) { return readChunk(r.db, at, current, r.limits) })
+		c, err := r.chunks.get(at, r.w, func() (*chunk, error) { return readChunk(r.db, at, current, &limits) })
 		if err != nil {
 			return err
 		}
@@ -174,7 +180,9 @@ func (r *historyReader) readKey() (err error) {
 		r.scanned, last = r.scanned+1, c.Main
 		if r.w.wants(r.w.Key, c.Deleted()) {
 			c.Key, c.Value = r.w.Key, bytes.Clone(c.Value)
-			r.add(&event{Change: c})
+			if !r.addIfFits(&event{Change: c}) {
+				return nil
+			}
 		}
 	}
 	return it.Error()
@@ -245,8 +253,17 @@ func (r *historyReader) addEvent(c *chunk, e *chunkEvent) (more bool, err error)
 			e.version.Store(found)
 		}
 	}
-	r.add(found)
-	return true, nil
+	return r.addIfFits(found), nil
+}
+
+// addIfFits adds e to the result and returns true, or ends the result before e's revision.
+func (r *historyReader) addIfFits(e *event) bool {
+	r.add(e)
+	if r.fits(r.bytes) {
+		return true
+	}
+	r.refuse(len(r.events)-1, r.bytes)
+	return false
 }
 
 // loadVersion returns a logged event together with the version of the key that it
@@ -273,7 +290,7 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 // withPrevious calls emit for each event in r, with PrevKv set. As in etcd, PrevKv is
 // omitted if it was compacted. If the previous values make the batch too large,
 // withPrevious stops and removes the remaining events from r.
-func (h *Hub) withPrevious(r *result, emit func(*mvccpb.Event)) error {
+func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvccpb.Event)) error {
 	db, err := h.acquire()
 	if err != nil {
 		return err
@@ -301,6 +318,10 @@ func (h *Hub) withPrevious(r *result, emit func(*mvccpb.Event)) error {
 		}
 		prev := e.withPrev.Load().GetPrevKv()
 		size += e.size() + len(prev.GetKey()) + len(prev.GetValue())
+		if !fits(size) {
+			r.refuse(i, size)
+			break
+		}
 	}
 	if cerr := reader.Close(); err == nil {
 		err = cerr

@@ -153,7 +153,7 @@ func (h *Hub) addDue(w *watcher, e *event) {
 }
 
 func (h *Hub) enqueue(w *watcher) {
-	if w.ready {
+	if w.ready || w.paused {
 		return
 	}
 	w.ready = true

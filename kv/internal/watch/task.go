@@ -183,7 +183,7 @@ func (c partialWatch) task() task { return task{from: c.next.Main, fromSub: c.ne
 // them.
 func (r *result) splitBefore(n int) {
 	r.splitAt = r.events[n].Revision
-	r.events, r.through = r.events[:n], r.splitAt.Main-1
+	r.events, r.through, r.refused = r.events[:n], r.splitAt.Main-1, 0
 }
 
 // partial reports whether the last revision in r.events continues in the next
@@ -193,8 +193,8 @@ func (r *result) partial() bool {
 	return n > 0 && r.events[n-1].Main == r.splitAt.Main
 }
 
-// deliveredPart records that w has received all revisions <= through, and part of the
-// next revision. It clears w's list of undelivered revisions, because w will search the
+// deliveredPart records that w has received all revisions <= through, and perhaps part of
+// the next revision. It clears w's list of undelivered revisions, because w will search the
 // history for all later events.
 func (h *Hub) deliveredPart(w *watcher, through int64) {
 	h.mu.Lock()
@@ -202,4 +202,38 @@ func (h *Hub) deliveredPart(w *watcher, through int64) {
 	w.next = max(w.next, through+1)
 	w.due = nil
 	h.setBehind(w, true)
+}
+
+// refuse removes the revision of the n-th event and all later ones, because the batch may not
+// grow to the given size.
+func (r *result) refuse(n, bytes int) {
+	revision := r.events[n].Main
+	for n > 0 && r.events[n-1].Main == revision {
+		n--
+	}
+	r.events, r.through, r.splitAt, r.refused = r.events[:n], revision-1, mvcc.Revision{}, bytes
+}
+
+// cutShort records that the watches in ws have received r, from which a revision was refused,
+// and reports whether g has more events to deliver. The watches search the history for the
+// rest. If they have received nothing, they pause.
+func (g *Group) cutShort(ws []*watcher, r *result) (more bool) {
+	h := g.hub
+	for _, w := range ws {
+		h.deliveredPart(w, r.through)
+	}
+	if len(r.events) > 0 {
+		g.partial = partialWatch{}
+		return h.delivered(g, ws, r.through)
+	}
+	if g.partial.w != nil {
+		return true
+	}
+	h.mu.Lock()
+	defer h.unlock()
+	g.ready = slices.DeleteFunc(g.ready, func(w *watcher) bool { return slices.Contains(ws, w) })
+	for _, w := range ws {
+		w.ready, w.paused = false, true
+	}
+	return len(g.ready) > 0
 }

@@ -26,6 +26,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 )
 
 // API is the server of the etcd API. Package etcdapi documents its methods.
@@ -33,6 +34,7 @@ type API interface {
 	HTTPContext(r *http.Request) context.Context
 	OnBehalf(ctx context.Context) context.Context
 	ReadLocal(ctx context.Context, read func(*kv.Auth, kv.Caller) error) error
+	Account(ctx context.Context, kind budget.Kind, key, end []byte) *budget.Account
 	MaxMessageBytes() int
 }
 
@@ -75,32 +77,53 @@ func (c *Console) Register(mux *http.ServeMux) {
 
 var errNoKeys = status.Error(codes.PermissionDenied, "the key browser is off, because this member runs with --enable-grpc-gateway=false")
 
-// handle returns a handler that decodes a request, calls f, and sends f's result as JSON.
+// handle returns a handler that decodes a request, calls f, and sends f's result as JSON. If
+// the result is large, the handler drops it, waits for memory and calls f again. So only a
+// function that changes nothing may return a large result.
 func handle[Req, Resp any](c *Console, f func(context.Context, Req) (Resp, error)) http.HandlerFunc {
-	call := func(w http.ResponseWriter, r *http.Request) (any, error) {
+	call := func(w http.ResponseWriter, r *http.Request) (encoded []byte, held *budget.Reservation, err error) {
 		if c.NoKeys {
-			return nil, errNoKeys
+			return nil, nil, errNoKeys
 		}
 		var req Req
 		body := http.MaxBytesReader(w, r.Body, 2*int64(c.API.MaxMessageBytes())) // base64 adds a third
 		if err := json.NewDecoder(body).Decode(&req); err != nil {
 			if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-				return nil, rpctypes.ErrGRPCRequestTooLarge
+				return nil, nil, rpctypes.ErrGRPCRequestTooLarge
 			}
-			return nil, status.Errorf(codes.InvalidArgument, "invalid request: %v", err)
+			return nil, nil, status.Errorf(codes.InvalidArgument, "invalid request: %v", err)
 		}
-		return f(c.API.HTTPContext(r), req)
+		ctx := c.API.HTTPContext(r)
+		open := func() *budget.Account { return c.API.Account(ctx, budget.Unary, nil, nil) }
+		held, err = budget.Fit(ctx, open, func(allowed int64) (int64, error) {
+			resp, err := f(ctx, req)
+			if err != nil {
+				return 0, err
+			}
+			b, err := json.Marshal(resp)
+			if int64(len(b)) <= allowed {
+				encoded = b
+			}
+			return int64(len(b)), err
+		})
+		return encoded, held, err
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		resp, err := call(w, r)
-		if err != nil {
+		// Writing fails when the client has disconnected.
+		switch encoded, held, err := call(w, r); {
+		case err != nil:
 			w.WriteHeader(httpStatus(err))
-			resp = map[string]string{"error": status.Convert(err).Message()}
+			_ = json.NewEncoder(w).Encode(map[string]string{"error": status.Convert(err).Message()})
+		case held == nil:
+			_, _ = w.Write(append(encoded, '\n'))
+		default:
+			defer held.Release()
+			held.StartSending()
+			_, _ = held.Track(w).Write(append(encoded, '\n'))
 		}
-		_ = json.NewEncoder(w).Encode(resp) // it fails when the client has disconnected
 	}
 }
 

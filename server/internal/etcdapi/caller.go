@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"context"
 	"crypto/subtle"
+	"net"
 	"net/http"
 	"strings"
 
@@ -142,7 +143,7 @@ func (s *Server) AdmitHTTP(r *http.Request) error {
 		return err
 	}
 	if name, password, ok := r.BasicAuth(); ok {
-		if err := s.checkPassword(ctx, auth, name, password); err != nil {
+		if err := s.checkPassword(s.HTTPContext(r), auth, name, password); err != nil {
 			return err
 		}
 		return auth.MayAdminister(kv.Caller{Name: name, Revision: auth.Revision()})
@@ -154,17 +155,28 @@ func (s *Server) AdmitHTTP(r *http.Request) error {
 	return auth.MayAdminister(c)
 }
 
-// HTTPContext returns the context of an HTTP request, with the request's token and client
-// certificate attached as for a gRPC call. The caller must already have refused
+// HTTPContext returns the context of an HTTP request, with the request's addresses, token
+// and client certificate attached as for a gRPC call. The caller must already have refused
 // cross-origin requests.
 func (*Server) HTTPContext(r *http.Request) context.Context {
-	ctx := r.Context()
+	p := &peer.Peer{Addr: remoteAddr(r.RemoteAddr)}
+	p.LocalAddr, _ = r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if r.TLS != nil {
-		ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: credentials.TLSInfo{State: *r.TLS}})
+		p.AuthInfo = credentials.TLSInfo{State: *r.TLS}
 	}
+	ctx := peer.NewContext(r.Context(), p)
 	md := metadata.MD{}
 	if token := r.Header.Get("Authorization"); token != "" {
 		md.Set(rpctypes.TokenFieldNameSwagger, token)
 	}
 	return metadata.NewIncomingContext(ctx, md)
 }
+
+// remoteAddr is the address of an HTTP client.
+type remoteAddr string
+
+// Network implements net.Addr.
+func (remoteAddr) Network() string { return "tcp" }
+
+// String implements net.Addr.
+func (a remoteAddr) String() string { return string(a) }

@@ -45,14 +45,14 @@ type patientStore struct {
 	limited bool
 }
 
-func (s *patientStore) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+func (s *patientStore) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
 	_, s.limited = ctx.Deadline()
-	return s.Store.Range(ctx, r)
+	return s.Store.RangeWithin(ctx, r, maxBytes)
 }
 
-func (s *patientStore) ReadTxn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+func (s *patientStore) ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
 	_, s.limited = ctx.Deadline()
-	return s.Store.ReadTxn(ctx, r)
+	return s.Store.ReadTxnWithin(ctx, r, maxBytes)
 }
 
 // TestLongReads: as in etcd, the request timeout does not limit the time to read from

@@ -21,4 +21,6 @@
 //   - A request waits for a leader or a quorum for at most
 //     [Config.RequestTimeout]. Only membership changes may wait as long as the
 //     client's deadline allows.
+//   - A request waits for memory for its response, or for a password to be hashed, as long
+//     as the client's deadline allows. See package budget.
 package etcdapi

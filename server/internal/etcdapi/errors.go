@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 )
 
 // toGRPC converts an error of the node or the store to the one that etcd would
@@ -43,7 +44,7 @@ func (s *Server) toGRPC(err error) error {
 			return refusals[r.Code]
 		}
 		return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
-	case is(muster.ErrStopped), is(kv.ErrClosed), kv.IsDamage(err):
+	case is(muster.ErrStopped), is(kv.ErrClosed), is(budget.ErrClosed), kv.IsDamage(err):
 		return rpctypes.ErrGRPCStopped
 	case is(muster.ErrTooLarge):
 		return rpctypes.ErrGRPCRequestTooLarge

@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/kv"
 )
@@ -21,12 +19,18 @@ func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse,
 	if err := kv.Check(r); err != nil {
 		return nil, s.toGRPC(err)
 	}
+	if r.GetPrevKv() {
+		return writeWithValues[*pb.PutResponse](ctx, s.Server, r, kv.EncodePut, (*estimate).put)
+	}
 	return write[*pb.PutResponse](ctx, s.Server, r, kv.EncodePut)
 }
 
 func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	if err := kv.Check(r); err != nil {
 		return nil, s.toGRPC(err)
+	}
+	if r.GetPrevKv() {
+		return writeWithValues[*pb.DeleteRangeResponse](ctx, s.Server, r, kv.EncodeDeleteRange, (*estimate).delete)
 	}
 	return write[*pb.DeleteRangeResponse](ctx, s.Server, r, kv.EncodeDeleteRange)
 }
@@ -37,13 +41,19 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 		return nil, s.toGRPC(err)
 	}
 	if !ReadOnly(r) {
+		if returnsValues(r) {
+			return writeWithValues[*pb.TxnResponse](ctx, s.Server, r, kv.EncodeTxn, (*estimate).txn)
+		}
 		return write[*pb.TxnResponse](ctx, s.Server, r, kv.EncodeTxn)
 	}
 	var resp *pb.TxnResponse
 	mayRead := func(a *kv.Auth, c kv.Caller) error { return a.MayReadTxn(c, r) }
-	err := s.read(ctx, isSerializable(r), mayRead, func(*kv.Auth) (err error) {
-		resp, err = s.cfg.Store.ReadTxn(ctx, r)
-		return err
+	err := s.read(ctx, isSerializable(r), mayRead, func(*kv.Auth) error {
+		first := firstRange(r)
+		return s.fit(ctx, first.GetKey(), first.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
+			resp, err = s.cfg.Store.ReadTxnWithin(ctx, r, allowed)
+			return neededBy(err)
+		})
 	})
 	if err != nil {
 		return nil, err
@@ -56,6 +66,16 @@ func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse,
 // that contains a nested transaction is not read-only.
 func ReadOnly(t *pb.TxnRequest) bool {
 	return allOps(t, func(op *pb.RequestOp) bool { return op.GetRequestRange() != nil })
+}
+
+// firstRange returns the first operation of a read-only transaction, or nil.
+func firstRange(t *pb.TxnRequest) *pb.RangeRequest {
+	for _, ops := range [...][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
+		if len(ops) > 0 {
+			return ops[0].GetRequestRange()
+		}
+	}
+	return nil
 }
 
 func isSerializable(t *pb.TxnRequest) bool {
@@ -85,39 +105,17 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 		return nil, s.toGRPC(err)
 	}
 	var resp *pb.RangeResponse
-	err := s.read(ctx, r.Serializable, mayReadRange(r), func(*kv.Auth) (err error) {
-		resp, err = s.cfg.Store.Range(ctx, r)
-		return err
+	err := s.read(ctx, r.Serializable, mayReadRange(r), func(*kv.Auth) error {
+		return s.fit(ctx, r.GetKey(), r.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
+			resp, err = s.cfg.Store.RangeWithin(ctx, r, allowed)
+			return neededBy(err)
+		})
 	})
 	if err != nil {
 		return nil, err
 	}
 	s.fill(resp.Header)
 	return resp, nil
-}
-
-// streamedBytes is the approximate size of one message of a RangeStream.
-const streamedBytes = 1 << 20
-
-// RangeStream implements etcd's KV.RangeStream. It sends the response of Range in
-// several messages, and reads as fast as the client receives. Unlike etcd, it
-// supports all options of Range.
-func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
-	if err := kv.Check(r); err != nil {
-		return s.toGRPC(err)
-	}
-	ctx := out.Context()
-	return s.read(ctx, r.Serializable, mayReadRange(r), func(checked *kv.Auth) error {
-		return s.cfg.Store.RangeStream(ctx, r, streamedBytes, func(part *pb.RangeResponse) error {
-			if permissionsChanged(checked, s.cfg.Store.Auth()) {
-				return rpctypes.ErrGRPCAuthOldRevision
-			}
-			if part.Header != nil {
-				s.fill(part.Header)
-			}
-			return out.Send(&pb.RangeStreamResponse{RangeResponse: part})
-		})
-	})
 }
 
 func mayReadRange(r *pb.RangeRequest) func(*kv.Auth, kv.Caller) error {

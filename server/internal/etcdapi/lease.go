@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/kv"
 )
@@ -46,6 +47,22 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 }
 
 func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	var resp *pb.LeaseTimeToLiveResponse
+	err := s.fit(ctx, nil, nil, func(allowed int64) (int64, error) {
+		found, err := s.timeToLive(ctx, r)
+		needed := int64(proto.Size(found) + len(found.GetKeys())*sliceBytes)
+		if needed <= allowed {
+			resp = found
+		}
+		return needed, err
+	})
+	return resp, s.toGRPC(err)
+}
+
+// The memory of a slice without its elements, and of one lease in a list.
+const sliceBytes, listedLeaseBytes = 24, 64
+
+func (s *leaseService) timeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	if r.GetKeys() {
@@ -80,9 +97,17 @@ func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiv
 // LeaseLeases implements etcd's Lease.LeaseLeases. As in etcd, it lists the leases
 // that this member knows, and the caller must be allowed to read all their keys.
 func (s *leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	ids := s.cfg.Leases.Leases()
-	if err := s.mayReadLeases(ctx, ids...); err != nil {
-		return nil, err
+	var ids []int64
+	err := s.fit(ctx, nil, nil, func(allowed int64) (int64, error) {
+		all := s.cfg.Leases.Leases()
+		if needed := int64(len(all)) * listedLeaseBytes; needed > allowed {
+			return needed, s.mayReadLeases(ctx) // an anonymous caller does not get to wait
+		}
+		ids = all
+		return 0, s.mayReadLeases(ctx, ids...)
+	})
+	if err != nil {
+		return nil, s.toGRPC(err)
 	}
 	resp := &pb.LeaseLeasesResponse{Header: s.header(), Leases: make([]*pb.LeaseStatus, len(ids))}
 	for i, id := range ids {

@@ -5,49 +5,22 @@ import (
 	"context"
 	"encoding/base64"
 	"runtime"
-	"sync/atomic"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// maxPasswordWaits is the number of requests that may wait for each slot of
-// passwordLimit. At a tenth of a second per password, a queue of this length drains
-// roughly within the request timeout.
-const maxPasswordWaits = 64
+// newPasswordSlots returns the limit on passwords that are hashed at the same time. Hashing
+// is slow on purpose, and anybody may ask for it. So at least half of the processors stay
+// available for other requests.
+func newPasswordSlots() *budget.Slots { return budget.NewSlots(max(1, runtime.GOMAXPROCS(0)/2)) }
 
-// passwordLimit limits how many passwords are hashed at the same time. Hashing is
-// slow on purpose, and anybody may ask for it. So at least half of the processors
-// stay available for other requests.
-type passwordLimit struct {
-	slots   chan struct{}
-	callers atomic.Int64 // running and waiting
-}
-
-func newPasswordLimit() *passwordLimit {
-	return &passwordLimit{slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
-}
-
-// run calls hash when there is a free slot. It returns an error without calling
-// hash if too many callers wait or if ctx ends.
-func (p *passwordLimit) run(ctx context.Context, hash func()) error {
-	defer p.callers.Add(-1)
-	if p.callers.Add(1) > int64(cap(p.slots)*(1+maxPasswordWaits)) {
-		return rpctypes.ErrGRPCRequestTooManyRequests
-	}
-	select {
-	case p.slots <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-p.slots }()
-	hash()
-	return nil
-}
+// WaitingForPasswords describes the requests that wait for a password to be hashed.
+func (s *Server) WaitingForPasswords() budget.Waiting { return s.passwords.Waiting() }
 
 // checkPassword returns an error for the client if the password is not that of the
 // user.
@@ -62,10 +35,9 @@ func (s *Server) checkPassword(ctx context.Context, auth *kv.Auth, name, passwor
 	case u.GetOptions().GetNoPassword():
 		return kv.ErrNoPasswordUser
 	}
-	ctx, cancel := s.withClientDeadline(ctx)
-	defer cancel()
 	var wrong error
-	if err := s.passwords.run(ctx, func() { wrong = bcrypt.CompareHashAndPassword(u.GetPassword(), []byte(password)) }); err != nil {
+	compare := func() { wrong = bcrypt.CompareHashAndPassword(u.GetPassword(), []byte(password)) }
+	if err := s.passwords.Run(ctx, s.client(ctx), compare); err != nil {
 		return s.toGRPC(err)
 	}
 	if wrong != nil {
@@ -80,11 +52,9 @@ func (s *authService) hashPassword(ctx context.Context, password string) (string
 	if _, err := s.readAuthAsRoot(ctx); err != nil { // the state machine checks this again
 		return "", err
 	}
-	ctx, cancel := s.withClientDeadline(ctx)
-	defer cancel()
 	var hash []byte
 	var invalid error
-	err := s.passwords.run(ctx, func() {
+	err := s.passwords.Run(ctx, s.client(ctx), func() {
 		hash, invalid = bcrypt.GenerateFromPassword([]byte(password), cmp.Or(s.cfg.Auth.BcryptCost, bcrypt.DefaultCost))
 	})
 	if err != nil {

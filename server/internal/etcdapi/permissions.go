@@ -95,7 +95,7 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	if err := s.checkQuota(ctx, req); err != nil {
 		return nil, err
 	}
-	return next(ctx, req)
+	return s.handleUnary(ctx, req, next)
 }
 
 func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"log/slog"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/migration/record"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -39,9 +41,9 @@ type Node interface {
 
 // Store is the state machine of the node. Package kv documents its methods.
 type Store interface {
-	Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error)
+	RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error)
 	RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error
-	ReadTxn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error)
+	ReadTxnWithin(ctx context.Context, r *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error)
 	Revision() (current, compacted int64)
 	Purged(ctx context.Context) error
 	NewWatches() *kv.Watches
@@ -115,6 +117,10 @@ type Config struct {
 	Auth            Authentication
 	// MaxTxnOps limits the operations of a transaction. The default is [kv.MaxTxnOps].
 	MaxTxnOps int
+	// Budget is the memory for responses. The default has [budget.DefaultLimit] bytes.
+	Budget *budget.Budget
+	// Relay returns the relay that has made the call of a handler's context, or nil. Optional.
+	Relay func(context.Context) Relay
 
 	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
 	CheckData func() error
@@ -128,7 +134,7 @@ type Server struct {
 	startedEmpty bool   // the node had no state of a cluster when the Server was created
 	caughtUp     atomic.Bool
 	authEnabled  chan struct{} // closed by EnableAuth
-	passwords    *passwordLimit
+	passwords    *budget.Slots
 	ledStreams   ledStreams
 	ledRenewals  ledStreams                    // the keep-alive streams; see knowsLeader
 	lastEvents   atomic.Pointer[encodedEvents] // sent last on any watch stream
@@ -150,9 +156,12 @@ func New(cfg Config) *Server {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
 	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
+	if cfg.Budget == nil {
+		cfg.Budget = budget.New(budget.DefaultLimit, slog.New(slog.DiscardHandler))
+	}
 	return &Server{
 		cfg: cfg, secret: rand.Text(), startedEmpty: isEmpty(cfg.Node.Status()),
-		passwords: newPasswordLimit(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
+		passwords: newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
 	}
@@ -190,9 +199,12 @@ func (s *Server) Register(r grpc.ServiceRegistrar) {
 	pb.RegisterAuthServer(r, &authService{Server: s})
 }
 
-// EndStreams ends all watch and keepalive streams, and refuses new ones. The clients
-// continue at another member.
-func (s *Server) EndStreams() { s.endOnce.Do(func() { close(s.ending) }) }
+// EndStreams ends all watch and keepalive streams, and refuses new ones. It also refuses
+// the requests that wait for memory. The clients continue at another member.
+func (s *Server) EndStreams() {
+	s.endOnce.Do(func() { close(s.ending) })
+	s.cfg.Budget.Close()
+}
 
 // withRequestTimeout returns the context for waiting for a leader or a quorum. As in
 // etcd, the timeout applies even if the client's deadline is later, so that the client
@@ -204,8 +216,8 @@ func (s *Server) withRequestTimeout(ctx context.Context) (context.Context, conte
 	return context.WithTimeout(ctx, s.cfg.RequestTimeout)
 }
 
-// withClientDeadline returns the context for membership changes and for hashing
-// passwords. The request timeout applies only if the client has set no deadline.
+// withClientDeadline returns the context for membership changes. The request timeout
+// applies only if the client has set no deadline.
 func (s *Server) withClientDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 )
 
 type watchService struct {
@@ -42,6 +43,7 @@ func (s *watchService) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb
 		watches: map[int64]*watch{}, compacted: map[int64]bool{}, requests: make(chan *pb.WatchRequest), received: make(chan error, 1),
 	}
 	defer ws.source.Close()
+	sendUncompressed(stream.Context())
 	go ws.receive(stream.Context())
 	err := ws.serve(stream.Context())
 	if errors.Is(err, context.Canceled) {
@@ -64,11 +66,14 @@ type watchStream struct {
 	compacted map[int64]bool // watches that ended because of a compaction; as in etcd, the client has to cancel them to reuse the ID
 	progress  bool           // a progress request has not been answered yet
 	response  encodedResponse
+	memory    batchMemory
 }
 
 // watch is one watch of a stream.
 type watch struct {
 	id       mem.Buffer // the encoded field of the responses
+	prefix   []byte     // of its keys, for the log
+	wanted   int64      // bytes that were last requested for its next revision, or 0
 	fragment bool
 	notify   bool // send progress notifications
 	idle     bool // no events were sent since the last tick
@@ -102,7 +107,7 @@ func (ws *watchStream) serve(ctx context.Context) error {
 	defer tick.Stop()
 	ready := ws.source.Ready()
 	for {
-		more, err := ws.sendBatch()
+		more, err := ws.sendBatch(ctx)
 		if err != nil {
 			return err
 		}
@@ -115,6 +120,8 @@ func (ws *watchStream) serve(ctx context.Context) error {
 			err = ws.handle(ctx, r)
 		case <-tick.C:
 			err = ws.notify()
+		case held := <-ws.memory.granted:
+			ws.resume(ctx, held)
 		case <-next:
 		case err = <-ws.received:
 		case <-ctx.Done():
@@ -160,14 +167,15 @@ func (ws *watchStream) cancel(id int64) error {
 // sendBatch sends the next events, if there are any, and reports whether more are ready.
 // If a revision is split into fragments, it sends them back to back: a client that is
 // joining fragments would lose any other response sent in between.
-func (ws *watchStream) sendBatch() (more bool, err error) {
+func (ws *watchStream) sendBatch(ctx context.Context) (more bool, err error) {
 	for partial := true; partial; {
 		var b *kv.WatchBatch
-		if b, more, err = ws.source.Poll(); err != nil {
-			return false, ws.toGRPC(err)
+		var held *budget.Reservation
+		if b, held, more, err = ws.poll(ctx); err != nil {
+			return false, err
 		}
 		if b != nil {
-			err = ws.sendEvents(b)
+			err = ws.sendEvents(b, held)
 		}
 		if err != nil {
 			return false, err
@@ -187,9 +195,16 @@ func (ws *watchStream) sendBatch() (more bool, err error) {
 
 // sendEvents sends a batch to each of its watches. A revision that comes in parts is
 // sent as fragments, even if the client did not ask for them. Otherwise the client
-// would take the parts for several revisions.
-func (ws *watchStream) sendEvents(b *kv.WatchBatch) error {
+// would take the parts for several revisions. It takes over held, which may be nil.
+func (ws *watchStream) sendEvents(b *kv.WatchBatch, held *budget.Reservation) error {
 	h := ws.headerAt(b.Revision)
+	for _, id := range b.IDs {
+		ws.watches[id].idle = false
+	}
+	if held != nil && !isSmall(b.Events) {
+		return ws.sendLarge(&pb.WatchResponse{Header: h, Events: b.Events, Fragment: b.Partial}, b.IDs, held)
+	}
+	held.Release()
 	if b.Compacted != 0 {
 		return ws.endCompacted(b, h)
 	}
@@ -197,17 +212,11 @@ func (ws *watchStream) sendEvents(b *kv.WatchBatch) error {
 	if err != nil {
 		return err
 	}
-	limit := ws.cfg.MaxRequestBytes + overheadBytes
+	encoded := events.bytes
+	b.Events = nil // they may keep much more memory alive while the client does not read
 	for _, id := range b.IDs {
-		w := ws.watches[id]
-		w.idle = false
-		if w.fragment && events.bytes.Len()+w.id.Len()+fragmentFieldBytes >= limit {
-			err = sendFragments(&pb.WatchResponse{Header: h, WatchId: id, Events: b.Events, Fragment: b.Partial}, limit, ws.stream.Send)
-		} else {
-			ws.response = encodedResponse{events.bytes, w.id}
-			err = ws.stream.SendMsg(&ws.response)
-		}
-		if err != nil {
+		ws.response = encodedResponse{encoded, ws.watches[id].id}
+		if err := ws.stream.SendMsg(&ws.response); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 )
 
 // create creates a watch and sends a response, also if the watch is refused.
@@ -31,7 +32,13 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	if err != nil {
 		return ws.toGRPC(err)
 	}
-	ws.watches[id] = &watch{id: encodeWatchID(id), fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify}
+	if ws.memory.account == nil {
+		ws.memory.account = ws.Account(ctx, budget.Watch, spec.Key, spec.End)
+	}
+	ws.watches[id] = &watch{
+		id: encodeWatchID(id), prefix: prefixOf(spec.Key, spec.End),
+		fragment: r.Fragment, notify: r.ProgressNotify, idle: r.ProgressNotify,
+	}
 	return ws.stream.Send(&pb.WatchResponse{Header: ws.headerAt(rev), WatchId: id, Created: true})
 }
 

@@ -5,8 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/grpc/encoding"
-	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -58,20 +56,6 @@ func encodeWatchID(id int64) mem.Buffer {
 
 // encodedResponse is a complete encoded response: events and a watch ID.
 type encodedResponse [2]mem.Buffer
-
-// codec is gRPC's codec for protobuf. It also accepts encodedResponses.
-type codec struct{ encoding.CodecV2 }
-
-func newCodec() codec { return codec{encoding.GetCodecV2(grpcproto.Name)} }
-
-// Marshal implements encoding.CodecV2. The result must not refer to v, because the
-// stream reuses v for the next response.
-func (c codec) Marshal(v any) (mem.BufferSlice, error) {
-	if e, ok := v.(*encodedResponse); ok {
-		return slices.Clone(e[:]), nil
-	}
-	return c.CodecV2.Marshal(v)
-}
 
 // fragmentFieldBytes is the encoded size of the field that marks a fragment.
 const fragmentFieldBytes = 2

@@ -7,12 +7,16 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/kv"
 )
 
 // response is a response of etcd's API.
-type response interface{ GetHeader() *pb.ResponseHeader }
+type response interface {
+	proto.Message
+	GetHeader() *pb.ResponseHeader
+}
 
 // write proposes a request as a command of its caller and returns the response of the
 // state machine. Its errors are those of etcd, ready to be returned to the client.

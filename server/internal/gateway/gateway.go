@@ -19,7 +19,8 @@ import (
 // concurrent use.
 type Gateway struct {
 	json       http.Handler
-	maxMessage int64 // bytes in JSON
+	maxMessage int64    // bytes in JSON
+	calls      sync.Map // each *Call in flight, by its ID
 
 	closed context.Context
 	close  context.CancelFunc
@@ -34,7 +35,11 @@ type Gateway struct {
 func New(conn *grpc.ClientConn, maxMessage int) *Gateway {
 	g := &Gateway{maxMessage: jsonPerByte * int64(maxMessage)}
 	g.closed, g.close = context.WithCancel(context.Background())
-	mux := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), g.maxMessage}))
+	mux := runtime.NewServeMux(
+		runtime.WithMarshalerOption(runtime.MIMEWildcard, limited{marshaler(), g.maxMessage}),
+		runtime.WithMetadata(callMetadata),
+		runtime.WithForwardResponseOption(beforeMessage),
+	)
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler,
 		gw.RegisterClusterHandler, gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler,
@@ -48,11 +53,13 @@ func New(conn *grpc.ClientConn, maxMessage int) *Gateway {
 	return g
 }
 
-// marshaler returns the JSON encoding of etcd: field names of the .proto files,
+// jsonOptions select the JSON encoding of etcd: field names of the .proto files,
 // bytes in base64, 64-bit numbers as strings, and no fields with the value zero.
+var jsonOptions = protojson.MarshalOptions{UseProtoNames: true}
+
 func marshaler() runtime.Marshaler {
 	return &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
-		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
+		MarshalOptions:   jsonOptions,
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 	}}
 }
@@ -62,7 +69,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if IsWebSocket(r) {
 		g.serveWebSocket(w, r)
 	} else {
-		g.json.ServeHTTP(w, r)
+		g.serveJSON(w, r)
 	}
 }
 

@@ -20,8 +20,14 @@ type InProcess struct {
 	calls    atomic.Int64 // unary calls in flight
 }
 
-// bufferBytes is the size of the connection's buffer in each direction.
-const bufferBytes = 256 << 10
+const (
+	// bufferBytes is the size of the connection's buffer in each direction.
+	bufferBytes = 256 << 10
+	// streamWindow is how many bytes of a stream are received before they are read. By default,
+	// gRPC would raise it to 16 MiB for each watch of a client that does not read.
+	streamWindow = 64 << 10
+	connWindow   = 16 << 20
+)
 
 // NewInProcess returns an open connection.
 func NewInProcess() *InProcess {
@@ -31,6 +37,8 @@ func NewInProcess() *InProcess {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.Listener.DialContext(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(p.count),
+		grpc.WithStaticStreamWindowSize(streamWindow),
+		grpc.WithStaticConnWindowSize(connWindow),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
 	)
 	if err != nil {

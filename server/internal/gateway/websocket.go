@@ -82,7 +82,7 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 			time.AfterFunc(invalidTimeout, cancelRequest)
 		}
 	}
-	g.json.ServeHTTP(out, asPost(r.WithContext(request), in))
+	g.serveJSON(out, asPost(r.WithContext(request), in))
 	_ = messages.Close() // later messages are ignored
 	if ctx.Err() == nil {
 		_ = out.flush() // if this fails, so does Close
@@ -188,12 +188,17 @@ type messageWriter struct {
 	request context.Context // may end earlier; then nothing more is sent
 	conn    *websocket.Conn
 	header  http.Header
-	line    []byte // not sent yet
+	line    []byte         // not sent yet
+	parts   io.WriteCloser // the message whose first parts were sent; nil between messages
 	sending atomic.Bool
 }
 
-// maxKeptBytes is the largest buffer that is kept for the next line.
-const maxKeptBytes = 64 << 10
+const (
+	// maxKeptBytes is the largest buffer that is kept for the next line.
+	maxKeptBytes = 64 << 10
+	// partBytes is the length at which an incomplete line is sent as a fragment of its message.
+	partBytes = 128 << 10
+)
 
 // Header implements http.ResponseWriter.
 func (w *messageWriter) Header() http.Header { return w.header }
@@ -211,7 +216,7 @@ func (w *messageWriter) Write(b []byte) (int, error) {
 		line, rest, complete := bytes.Cut(b, []byte{'\n'})
 		w.line = append(w.line, line...)
 		if !complete {
-			return n, nil
+			return n, w.sendPart()
 		}
 		if err := w.flush(); err != nil {
 			return n - len(rest), err
@@ -220,14 +225,38 @@ func (w *messageWriter) Write(b []byte) (int, error) {
 	}
 }
 
-// flush sends the current line unless it is empty.
-func (w *messageWriter) flush() error {
-	if w.request.Err() != nil || len(w.line) == 0 {
+// sendPart sends the beginning of the current line if that is long.
+func (w *messageWriter) sendPart() (err error) {
+	if len(w.line) < partBytes {
+		return nil
+	}
+	if err := w.request.Err(); err != nil {
+		return err
+	}
+	if w.parts == nil {
+		w.sending.Store(true)
+		if w.parts, err = w.conn.Writer(w.ctx, websocket.MessageText); err != nil {
+			return err
+		}
+	}
+	_, err = w.parts.Write(w.line)
+	w.line = w.line[:0]
+	return err
+}
+
+// flush sends the current line, or its rest, unless the line is empty.
+func (w *messageWriter) flush() (err error) {
+	if w.request.Err() != nil || len(w.line) == 0 && w.parts == nil {
 		w.line = nil
 		return nil
 	}
 	w.sending.Store(true)
-	err := w.conn.Write(w.ctx, websocket.MessageText, w.line)
+	if w.parts == nil {
+		err = w.conn.Write(w.ctx, websocket.MessageText, w.line)
+	} else if _, err = w.parts.Write(w.line); err == nil {
+		err = w.parts.Close()
+	}
+	w.parts = nil
 	w.sending.Store(false)
 	w.line = w.line[:0]
 	if cap(w.line) > maxKeptBytes {

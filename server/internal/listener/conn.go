@@ -1,6 +1,8 @@
 package listener
 
 import (
+	"context"
+	"crypto/tls"
 	"io"
 	"net"
 
@@ -20,6 +22,43 @@ type conn struct {
 	// would close the connection on an unexpected acknowledgement.
 	dropAck   bool
 	frameLeft int // bytes until the next frame begins
+
+	closed    context.Context //nolint:containedctx // ends with the connection
+	setClosed context.CancelFunc
+}
+
+// Close implements net.Conn.
+func (c *conn) Close() error {
+	c.setClosed()
+	return c.Conn.Close()
+}
+
+// LocalAddr implements net.Conn. The result also implements budget.Conn.
+func (c *conn) LocalAddr() net.Addr { return localAddr{c} }
+
+// localAddr is the local address of a connection, by which handlers reach the connection.
+type localAddr struct{ conn *conn }
+
+// Network implements net.Addr.
+func (a localAddr) Network() string { return a.conn.Conn.LocalAddr().Network() }
+
+// String implements net.Addr.
+func (a localAddr) String() string { return a.conn.Conn.LocalAddr().String() }
+
+// Abort closes the connection. It sends no TLS close_notify, which could block.
+func (a localAddr) Abort() {
+	c := a.conn.Conn
+	if t, ok := c.(*tls.Conn); ok {
+		c = t.NetConn()
+	}
+	_ = c.Close() // it fails if the connection is closed already
+	a.conn.setClosed()
+}
+
+// AfterClose calls f in its own goroutine when the connection is closed, unless stop is
+// called first.
+func (a localAddr) AfterClose(f func()) (stop func() bool) {
+	return context.AfterFunc(a.conn.closed, f)
 }
 
 // httpWrite is the maximum size in bytes of one write to an HTTP connection. Small

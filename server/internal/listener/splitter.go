@@ -8,6 +8,7 @@
 package listener
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -162,6 +163,7 @@ func (s *Splitter) identify(c net.Conn) (out *conn, to *queue, err error) {
 	}
 	s.errors.check(c, read)
 	out = &conn{Conn: c, head: read, bytes: s.cfg.HTTPBytes, maxWrite: httpWrite}
+	out.closed, out.setClosed = context.WithCancel(context.Background())
 	if !isHTTP2 || offersHTTP1(c) {
 		return out, s.HTTP, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/listener"
 )
 
@@ -23,6 +24,10 @@ type Source struct {
 	Quota     int64                      // of the store, in bytes; 0 or less: none
 	GRPCBytes *listener.ByteCounts       // from and to gRPC clients
 	Files     Files
+	Budget    *budget.Budget // the memory for responses
+
+	// WaitingForPasswords describes the requests that wait for a password to be hashed.
+	WaitingForPasswords func() budget.Waiting
 
 	// DataCompared returns when the keys were last compared with another member's, or the zero time.
 	DataCompared func() time.Time
@@ -111,6 +116,15 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	gauge("muster_joint_configuration", "Whether a joint configuration is in force: 1, or 0.", flag(st.Joint))
 
 	c.collectStore(gauge, counter)
+
+	memory := c.from.Budget.Stats()
+	gauge("muster_response_memory_limit_bytes", "Memory that large responses may use together.", float64(memory.Limit))
+	gauge("muster_response_memory_used_bytes", "Memory that is reserved for large responses until they are sent.", float64(memory.Used))
+	gauge("muster_response_memory_waiting_requests", "Requests that wait for memory for their responses.", float64(memory.Requests))
+	counter("muster_response_memory_waits_total", "Times that a request had to wait for memory for its response.", memory.Waits)
+	add(prometheus.CounterValue, "muster_response_memory_wait_seconds_total", "Time that requests have waited for memory for their responses.", memory.Waited.Seconds(), nil)
+	counter("muster_stalled_connections_closed_total", "Connections that were closed because their clients did not read while other requests waited.", memory.Aborted)
+	gauge("muster_password_waiting_requests", "Requests that wait for a password to be hashed.", float64(c.from.WaitingForPasswords().Requests))
 
 	voters, active, connected := 0, 0, 0
 	for _, m := range st.Members {

@@ -4,8 +4,10 @@ package memory
 
 import (
 	"io/fs"
+	"math"
 	"os"
 	"path"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +20,18 @@ type Limit int64
 // CgroupLimit returns the memory limit that Linux control groups set for this process,
 // for example for a container or a systemd service. It reads the limit only once.
 var CgroupLimit = sync.OnceValue(func() Limit { return cgroupLimit(os.DirFS("/")) })
+
+// ProcessLimit returns the lower of [CgroupLimit] and the GOMEMLIMIT with which the process
+// was started. It must first be called before the program changes GOMEMLIMIT.
+var ProcessLimit = sync.OnceValue(func() Limit { return CgroupLimit().atMost(debug.SetMemoryLimit(-1)) })
+
+// atMost returns the lower of l and a value of GOMEMLIMIT.
+func (l Limit) atMost(goLimit int64) Limit {
+	if goLimit == math.MaxInt64 || l != 0 && int64(l) < goLimit {
+		return l
+	}
+	return Limit(goLimit)
+}
 
 // cgroupLimit returns the lowest limit of the process's control group and its ancestors;
 // see cgroups(7). A container may see only its own group, mounted in place of the root.
@@ -68,11 +82,20 @@ func (l Limit) CacheBytes(usual int64) int64 {
 	return max(min(usual, int64(l)/8), 1<<20)
 }
 
+// ResponseBytes returns the memory for large responses: a quarter of the limit. They leave
+// about as much garbage, and the rest is for the cache and everything else.
+func (l Limit) ResponseBytes() int64 {
+	if l == 0 {
+		return 256 << 20
+	}
+	return max(int64(l)/4, 1<<20)
+}
+
 // GoLimit returns the default of GOMEMLIMIT, above which Go collects garbage more often.
 // Without it, the garbage of several large requests in a row adds up. It leaves a quarter
 // of the limit for memory that Go does not manage.
-func (l Limit) GoLimit(cacheBytes int64) int64 {
-	const forRequests = 1 << 30
+func (l Limit) GoLimit(cacheBytes, responseBytes int64) int64 {
+	forRequests := max(1<<30, 2*min(responseBytes, math.MaxInt64/4))
 	if l == 0 {
 		return cacheBytes + forRequests
 	}

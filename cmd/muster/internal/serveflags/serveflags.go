@@ -180,8 +180,8 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10, "cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
 }
 
-// registerStore registers the flags for the key-value store. All but --cache-bytes have
-// the same name and meaning as in etcd.
+// registerStore registers the flags for the key-value store. Those that etcd has too have
+// the same meaning.
 func (f *Flags) registerStore(set *pflag.FlagSet) {
 	l := &f.server.Limits
 	set.Int64Var(&l.QuotaBytes, "quota-backend-bytes", 0, "maximum size of the store in bytes; above it, puts are refused and the alarm NOSPACE is raised (default: no limit)")
@@ -191,6 +191,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	set.StringVar(&f.compaction.retention, "auto-compaction-retention", "0", "how much history to keep: a duration such as 30m (without a unit: hours) or a number of revisions; 0 keeps everything until a client compacts it")
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "", "directory in which snapshots for clients are prepared; needs up to three times the size of the data (default: inside the data directory)")
 	set.Int64Var(&f.server.CacheBytes, "cache-bytes", memory.CgroupLimit().CacheBytes(128<<20), "how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
+	set.Int64Var(&l.ResponseBytes, "response-memory-bytes", memory.ProcessLimit().ResponseBytes(), "how many bytes large responses may use together until they are sent; further requests for large responses wait; the default is a quarter of the memory limit or of GOMEMLIMIT, if there is one")
 }
 
 func (f *Flags) registerTiming(set *pflag.FlagSet) {
@@ -239,6 +240,8 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 		return cfg, errors.New("--zone-label works only with --statefulset")
 	case cfg.CacheBytes < 1<<20:
 		return cfg, fmt.Errorf("--cache-bytes %d: must be at least 1048576 (1 MiB)", cfg.CacheBytes)
+	case cfg.Limits.ResponseBytes < 1<<20:
+		return cfg, fmt.Errorf("--response-memory-bytes %d: must be at least 1048576 (1 MiB)", cfg.Limits.ResponseBytes)
 	}
 	var err error
 	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {

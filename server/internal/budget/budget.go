@@ -1,0 +1,255 @@
+package budget
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+const (
+	// Small is the size in bytes up to which a response needs no reservation. For a message
+	// above this size, gRPC's own codec would take a buffer of at least 1 MiB.
+	Small = 32 << 10
+	// DefaultLimit is the size of a budget in bytes if nothing is known about the memory.
+	DefaultLimit = 256 << 20
+)
+
+// ErrClosed is returned to a request that would have to wait for a closed budget.
+var ErrClosed = errors.New("the member is stopping")
+
+// Budget is the memory that responses may use together. Its methods, and those of its
+// accounts and reservations, are safe for concurrent use.
+type Budget struct {
+	limit  int64
+	log    *slog.Logger
+	closed chan struct{}
+	close  func()
+
+	mu                     sync.Mutex // also guards accounts and reservations
+	large, medium, watches share
+	held                   map[*Reservation]struct{}
+	checking               bool // check is scheduled
+	totals                 Totals
+	waitsLog, stallsLog    rateLimit
+}
+
+// share is a part of the budget with its own queue.
+type share struct {
+	size, used int64
+	queue      queue
+}
+
+func (s *share) hasRoom(n int64) bool { return s.used+n <= s.size }
+
+// New returns a budget of limit bytes.
+func New(limit int64, log *slog.Logger) *Budget {
+	b := &Budget{limit: limit, log: log, closed: make(chan struct{}), held: map[*Reservation]struct{}{}}
+	b.close = sync.OnceFunc(func() { close(b.closed) })
+	b.medium.size, b.watches.size = limit/8, limit/8
+	b.large.size = limit - b.medium.size - b.watches.size
+	return b
+}
+
+// Close ends all waits with [ErrClosed], now and later. It may be called more than once.
+func (b *Budget) Close() { b.close() }
+
+// Kind says how a request uses memory.
+type Kind int
+
+// The kinds of requests.
+const (
+	Unary Kind = iota // reserves the size of its whole response
+	Watch             // reserves each batch of events
+	Bulk              // reserves little, but keeps it while it sends a large response in parts
+)
+
+// Request describes a request or a stream.
+type Request struct {
+	Client
+	Kind   Kind
+	User   string // empty without authentication
+	Prefix string // of the keys that it reads
+}
+
+// Account makes the reservations of one request or stream.
+type Account struct {
+	budget  *Budget
+	request Request
+
+	sending  int       // number of reservations that are being sent
+	deadline time.Time // while sending > 0, the client counts as stalled after this time
+}
+
+// Open returns an account for r. It need not be closed.
+func (b *Budget) Open(r Request) *Account { return &Account{budget: b, request: r} }
+
+// SetPrefix changes the prefix that the log names for the account.
+func (a *Account) SetPrefix(prefix string) {
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	a.request.Prefix = prefix
+}
+
+// shareFor returns the share to which a reservation of n bytes belongs.
+func (a *Account) shareFor(n int64) *share {
+	switch b := a.budget; {
+	case n > b.medium.size/4 || a.request.Kind == Bulk:
+		return &b.large
+	case a.request.Kind == Watch:
+		return &b.watches
+	default:
+		return &b.medium
+	}
+}
+
+// Reserve waits until n bytes are reserved. The errors are [ErrClosed] and that of ctx.
+// All other reservations of the account must be released or being sent.
+func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
+	b, own := a.budget, a.shareFor(n)
+	r := &Reservation{account: a, bytes: n}
+	b.mu.Lock()
+	if own.queue.len == 0 && b.place(r, own) {
+		b.mu.Unlock()
+		return r, nil
+	}
+	w := newWaiter(r)
+	own.queue.add(a.request.Conn, w)
+	b.totals.Waits++
+	b.scheduleCheck()
+	b.mu.Unlock()
+
+	var err error
+	select {
+	case <-w.admitted:
+	case <-ctx.Done():
+		err = ctx.Err()
+	case <-b.closed:
+		err = ErrClosed
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.totals.Waited += time.Since(w.since)
+	if err == nil {
+		return r, nil
+	}
+	own.queue.remove(w)
+	r.release() // w may have been admitted meanwhile
+	b.admit()   // the next waiter may need less
+	return nil, err
+}
+
+// TryReserve reserves n bytes that the caller would like to use, but can do without. It
+// returns nil if there is little room: such reservations fill at most half of a share, so
+// that they seldom make others wait.
+func (a *Account) TryReserve(n int64) *Reservation {
+	b, own := a.budget, a.shareFor(n)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !own.canSpare(n) {
+		return nil
+	}
+	r := &Reservation{account: a, bytes: n}
+	r.hold(own)
+	return r
+}
+
+func (s *share) canSpare(n int64) bool { return s.queue.len == 0 && s.used+n <= s.size/2 }
+
+// Charge reserves n bytes at once, even if they exceed the budget. It is for memory that
+// is in use already.
+func (a *Account) Charge(n int64) *Reservation {
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	r := &Reservation{account: a, bytes: n}
+	r.hold(a.shareFor(n))
+	return r
+}
+
+// Fit calls build until its result fits into the memory that is reserved for it, and
+// returns the reservation. The reservation is nil if the result is small.
+//
+// The function build gets the number of bytes that it may keep, and returns the number
+// that its result needs. If that is more, it must keep nothing.
+func Fit(ctx context.Context, open func() *Account, build func(allowed int64) (needed int64, err error)) (*Reservation, error) {
+	needed, err := build(Small)
+	if err != nil || needed <= Small {
+		return nil, err
+	}
+	a := open()
+	// The result may grow during the wait. Each new wait is for twice as much, so that a
+	// result that keeps growing is not put back into the queue for ever.
+	for allowed := needed + needed/16; ; allowed = max(needed+needed/16, 2*allowed) {
+		r, err := a.Reserve(ctx, allowed)
+		if err != nil {
+			return nil, err
+		}
+		if needed, err = build(allowed); err == nil && needed <= allowed {
+			return r, nil
+		}
+		r.Release()
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// place puts r into its own share or into that of large responses, and reports whether
+// there was room.
+func (b *Budget) place(r *Reservation, own *share) bool {
+	switch {
+	case own.used == 0 || own.hasRoom(r.bytes):
+		r.hold(own)
+	case b.large.queue.len == 0 && b.large.hasRoom(r.bytes):
+		r.hold(&b.large)
+	default:
+		return false
+	}
+	return true
+}
+
+func (b *Budget) shares() [3]*share { return [...]*share{&b.large, &b.medium, &b.watches} }
+
+// admit wakes the waiters for which there is room.
+func (b *Budget) admit() {
+	for _, s := range b.shares() {
+		for s.queue.len > 0 {
+			w := s.queue.first()
+			if !b.place(w.wants, s) {
+				break
+			}
+			s.queue.admit(w)
+		}
+	}
+}
+
+// Totals are counted from the creation of a budget.
+type Totals struct {
+	Waits   uint64        // reservations that had to wait
+	Waited  time.Duration // the sum of the waits that have ended
+	Aborted uint64        // connections that were closed because their clients did not read
+}
+
+// Stats describe a budget.
+type Stats struct {
+	Limit, Used int64 // bytes
+	Waiting
+	Totals
+}
+
+// Stats returns the current state of the budget.
+func (b *Budget) Stats() Stats {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.stats()
+}
+
+func (b *Budget) stats() Stats {
+	st := Stats{Limit: b.limit, Totals: b.totals}
+	for _, s := range b.shares() {
+		st.Used += s.used
+		st.include(&s.queue)
+	}
+	return st
+}

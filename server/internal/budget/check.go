@@ -1,0 +1,133 @@
+package budget
+
+import (
+	"cmp"
+	"maps"
+	"net"
+	"slices"
+	"time"
+)
+
+const (
+	checkInterval = 100 * time.Millisecond // while requests wait
+	logInterval   = 10 * time.Second       // minimum between two lines of one kind
+)
+
+func (b *Budget) scheduleCheck() {
+	if !b.checking {
+		b.checking = true
+		time.AfterFunc(checkInterval, b.check)
+	}
+}
+
+// check runs at intervals while requests wait. It disconnects the stalled clients that they
+// wait for, and writes to the log.
+func (b *Budget) check() {
+	b.mu.Lock()
+	now, st := time.Now(), b.stats()
+	if b.checking = false; st.Requests == 0 {
+		b.mu.Unlock()
+		return
+	}
+	b.scheduleCheck()
+	var waits, stalls []any // attributes of lines for the log
+	if st.Noticeable() && b.waitsLog.allow(now) {
+		waits = append(b.largestUser().attrs(), "waiting", st.Requests, "longest", st.Longest.Round(time.Millisecond), "limit", b.limit)
+	}
+	stalled := b.takeStalled(now)
+	if len(stalled) > 0 && b.stallsLog.allow(now) {
+		stalls = append(largest(stalled).attrs(), "closed_so_far", b.totals.Aborted)
+	}
+	b.mu.Unlock()
+
+	for conn := range stalled {
+		conn.Abort()
+	}
+	if waits != nil {
+		b.log.Warn("requests wait for memory for their responses; this client needs the most", waits...)
+	}
+	if stalls != nil {
+		b.log.Warn("closed the connection of a client that did not read its responses while others waited", stalls...)
+	}
+}
+
+// takeStalled releases the reservations of stalled clients that requests wait for, and
+// returns the connections to close. Closing the connection is the only way to make gRPC
+// drop a message that it has queued.
+func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
+	wanted := map[*share]bool{}
+	for _, s := range b.shares() {
+		for w := range s.queue.all() {
+			if !w.wants.account.isStalled(now) { // otherwise a stream only waits for itself
+				wanted[s], wanted[&b.large] = true, true
+				break
+			}
+		}
+	}
+	stalled := map[Conn]*usage{}
+	for r := range b.held {
+		if r.stop != nil && wanted[r.share] && r.account.isStalled(now) {
+			add(stalled, r.account.request.Conn, r)
+			r.release()
+		}
+	}
+	b.totals.Aborted += uint64(len(stalled))
+	b.admit()
+	return stalled
+}
+
+// largestUser returns the user, host and prefix whose requests hold and wait for the most
+// bytes. Some request must be waiting.
+func (b *Budget) largestUser() *usage {
+	all := map[[3]string]*usage{}
+	count := func(r *Reservation) {
+		req := r.account.request
+		host, _, _ := net.SplitHostPort(req.Addr) // empty for a Unix socket
+		add(all, [3]string{req.User, host, req.Prefix}, r)
+	}
+	for r := range b.held {
+		count(r)
+	}
+	for _, s := range b.shares() {
+		for w := range s.queue.all() {
+			count(w.wants)
+		}
+	}
+	return largest(all)
+}
+
+// usage is the sum of some reservations, with one of their requests.
+type usage struct {
+	Request
+	responses int
+	bytes     int64
+}
+
+func add[K comparable](sums map[K]*usage, key K, r *Reservation) {
+	if sums[key] == nil {
+		sums[key] = &usage{Request: r.account.request}
+	}
+	sums[key].responses++
+	sums[key].bytes += r.bytes
+}
+
+func largest[K comparable](sums map[K]*usage) *usage {
+	return slices.MaxFunc(slices.Collect(maps.Values(sums)), func(a, b *usage) int { return cmp.Compare(a.bytes, b.bytes) })
+}
+
+// attrs returns attributes for the log. The text of clients goes only into values, which
+// the log's handler quotes.
+func (u *usage) attrs() []any {
+	return []any{"user", u.User, "addr", u.Addr, "prefix", u.Prefix, "responses", u.responses, "bytes", u.bytes}
+}
+
+// rateLimit allows one line in each logInterval.
+type rateLimit struct{ next time.Time }
+
+func (l *rateLimit) allow(now time.Time) bool {
+	if now.Before(l.next) {
+		return false
+	}
+	l.next = now.Add(logInterval)
+	return true
+}

@@ -1,0 +1,34 @@
+package budget
+
+import (
+	"net"
+	"net/http"
+)
+
+// Client is the sender of a request.
+type Client struct {
+	Addr string
+	Conn Conn // nil for a client inside this process
+}
+
+// Conn is the connection of a client. Values must be comparable.
+type Conn interface {
+	// Abort closes the connection without blocking.
+	Abort()
+	// AfterClose calls f in its own goroutine when the connection is closed, unless stop is
+	// called first.
+	AfterClose(f func()) (stop func() bool)
+}
+
+// NewClient returns the client of a connection with the given addresses. Neither gRPC nor
+// package http gives a handler its connection, so the local address has to implement [Conn].
+func NewClient(local net.Addr, remote string) Client {
+	conn, _ := local.(Conn)
+	return Client{Addr: remote, Conn: conn}
+}
+
+// HTTPClient returns the client that has sent r.
+func HTTPClient(r *http.Request) Client {
+	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	return NewClient(local, r.RemoteAddr)
+}

@@ -1,0 +1,16 @@
+// Package budget shares a member's memory for responses, and its processors for passwords,
+// among its clients.
+//
+// A request whose response needs more than [Small] bytes reserves them before it reads the
+// store, and releases them as the response is sent. It waits if the [Budget] has no room.
+// These rules keep the waits finite:
+//
+//   - A request that waits holds no reservation, except for messages that it has handed to
+//     the transport. Those are released without its help, so there is no deadlock.
+//   - Connections take turns, and the request whose turn it is can't be overtaken. So
+//     neither a large request nor a client with few requests starves.
+//   - Large responses, medium ones and watches have separate shares of the budget. The
+//     latter two may also use the share of large responses while no large one waits.
+//   - A response that is larger than its share is admitted when the share is unused.
+//   - While requests wait, a client that does not read its response loses its connection.
+package budget

@@ -1,0 +1,153 @@
+package budget
+
+import (
+	"io"
+	"slices"
+	"time"
+)
+
+// A client must read at minBytesPerSecond while requests wait. It has firstCredit to begin.
+// Reading faster earns credit for pauses, up to maxCredit: the system's buffers take
+// megabytes at a time, so the server sees even a steady reader in bursts.
+const (
+	minBytesPerSecond = 32 << 10
+	firstCredit       = 3 * time.Second
+	maxCredit         = 15 * time.Second
+)
+
+// Reservation is a number of bytes of a budget.
+type Reservation struct {
+	account *Account
+	share   *share // nil while it is not held
+	bytes   int64
+	stop    func() bool // not nil while it is being sent; ends the wait for the connection to close
+}
+
+// Account returns the account that has made the reservation.
+func (r *Reservation) Account() *Account { return r.account }
+
+func (r *Reservation) hold(s *share) {
+	r.share = s
+	s.used += r.bytes
+	r.account.budget.held[r] = struct{}{}
+}
+
+// Release gives the bytes back. It does nothing if r is nil or was released before.
+func (r *Reservation) Release() {
+	if r == nil {
+		return
+	}
+	b := r.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r.release()
+	b.admit()
+}
+
+func (r *Reservation) release() {
+	if r.share == nil {
+		return
+	}
+	r.share.used -= r.bytes
+	r.share = nil
+	delete(r.account.budget.held, r)
+	if r.stop != nil {
+		r.stop()
+		r.account.sending--
+	}
+}
+
+// Resize changes the reservation to n bytes at once, even if they exceed the budget.
+func (r *Reservation) Resize(n int64) {
+	b := r.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r.resize(n)
+}
+
+// GrowTo is like [Reservation.Resize], but never shrinks the reservation.
+func (r *Reservation) GrowTo(n int64) {
+	b := r.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r.resize(max(n, r.bytes))
+}
+
+func (r *Reservation) resize(n int64) {
+	b, s := r.account.budget, r.share
+	if s == nil {
+		return
+	}
+	s.used -= r.bytes
+	if r.account.shareFor(n) == &b.large {
+		s = &b.large
+	}
+	r.share, r.bytes = s, n
+	s.used += n
+	b.admit()
+}
+
+// TryGrow raises the reservation to n bytes on the terms of [Account.TryReserve], and
+// reports whether it did.
+func (r *Reservation) TryGrow(n int64) bool {
+	b := r.account.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if r.share == nil || !r.share.canSpare(n-r.bytes) {
+		return false
+	}
+	r.share.used += n - r.bytes
+	r.bytes = n
+	return true
+}
+
+// StartSending records that the response now waits only for its client. From then on, the
+// sender must report progress with [Reservation.Sent].
+//
+// The reservation is released if the client's connection closes, because gRPC does not free
+// the messages that it had queued for such a connection.
+func (r *Reservation) StartSending() {
+	a := r.account
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	if r.share == nil || r.stop != nil || a.request.Conn == nil {
+		return
+	}
+	if first := time.Now().Add(firstCredit); a.sending == 0 && a.deadline.Before(first) {
+		a.deadline = first
+	}
+	a.sending++
+	r.stop = a.request.Conn.AfterClose(r.Release)
+}
+
+// Sent records that the client has taken n more bytes of the response.
+func (r *Reservation) Sent(n int) {
+	a, now := r.account, time.Now()
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	credit := max(a.deadline.Sub(now), 0) + time.Duration(n)*time.Second/minBytesPerSecond
+	a.deadline = now.Add(min(credit, maxCredit))
+}
+
+// Track returns a writer that passes the response on to w, and reports the progress.
+func (r *Reservation) Track(w io.Writer) io.Writer { return trackedWriter{w, r} }
+
+type trackedWriter struct {
+	to          io.Writer
+	reservation *Reservation
+}
+
+// Write implements io.Writer.
+func (w trackedWriter) Write(b []byte) (written int, err error) {
+	for piece := range slices.Chunk(b, minBytesPerSecond) {
+		n, err := w.to.Write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
+		w.reservation.Sent(n)
+	}
+	return written, nil
+}
+
+// isStalled reports whether a response waits for a client that has used up its credit.
+func (a *Account) isStalled(now time.Time) bool { return a.sending > 0 && now.After(a.deadline) }

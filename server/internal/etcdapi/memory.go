@@ -1,0 +1,162 @@
+package etcdapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// Relay is code in this process that makes a gRPC call for a client, and sends it the
+// responses in another format. It gets large messages directly, which saves several copies.
+type Relay interface {
+	Client() budget.Client
+	// Deliver takes over m and r, also if it fails. The caller must then send an empty message
+	// of the same type, which stands for m.
+	Deliver(ctx context.Context, m proto.Message, r *budget.Reservation) error
+}
+
+// relay returns the relay that has made the call of ctx, or nil.
+func (s *Server) relay(ctx context.Context) Relay {
+	if s.cfg.Relay == nil {
+		return nil
+	}
+	return s.cfg.Relay(ctx)
+}
+
+// client returns the client on whose behalf the call of ctx was made.
+func (s *Server) client(ctx context.Context) budget.Client {
+	if relay := s.relay(ctx); relay != nil {
+		return relay.Client()
+	}
+	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
+		return budget.NewClient(p.LocalAddr, p.Addr.String())
+	}
+	return budget.Client{}
+}
+
+// Account opens an account of the memory budget for the request of ctx, which reads the keys
+// from key to end.
+func (s *Server) Account(ctx context.Context, kind budget.Kind, key, end []byte) *budget.Account {
+	c, _ := s.caller(ctx) // the name is only for the log
+	return s.cfg.Budget.Open(budget.Request{Client: s.client(ctx), Kind: kind, User: c.Name, Prefix: string(prefixOf(key, end))})
+}
+
+// prefixOf returns at most the first 100 bytes of the prefix that all keys from key to end
+// have. It is the same for all pages of a list.
+func prefixOf(key, end []byte) []byte {
+	n := len(key)
+	if len(end) > 0 {
+		for n = 0; n < min(len(key), len(end)) && key[n] == end[n]; {
+			n++
+		}
+		if n < len(key) && bytes.Equal(end[n:], []byte{key[n] + 1}) {
+			n++
+		}
+	}
+	return key[:min(n, 100)]
+}
+
+// unaryCall is the context of a unary call. Its handler leaves the reservation for the
+// response here.
+type unaryCall struct {
+	context.Context //nolint:containedctx // it is a context itself
+	reservation     *budget.Reservation
+}
+
+type unaryCallKey struct{}
+
+// Value implements context.Context.
+func (c *unaryCall) Value(key any) any {
+	if key == (unaryCallKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
+}
+
+// holdUntilSent keeps r until the response of the unary call of ctx is sent, or the call has
+// failed. r may be nil. A handler calls it at most once.
+func holdUntilSent(ctx context.Context, r *budget.Reservation) {
+	if r != nil {
+		ctx.Value(unaryCallKey{}).(*unaryCall).reservation = r
+	}
+}
+
+// handleUnary calls the handler of a unary call, and ties the handler's reservation to the
+// response.
+func (s *Server) handleUnary(ctx context.Context, req any, handler grpc.UnaryHandler) (any, error) {
+	call := &unaryCall{Context: ctx}
+	resp, err := handler(call, req)
+	if err != nil || call.reservation == nil {
+		call.reservation.Release()
+		return resp, err
+	}
+	sendUncompressed(ctx)
+	return s.prepareLarge(ctx, resp.(proto.Message), call.reservation)
+}
+
+// sendUncompressed turns off the compression of responses, which a client gets by compressing
+// its requests. gRPC would queue a compressed copy whose release can't be observed.
+func sendUncompressed(ctx context.Context) {
+	_ = grpc.SetSendCompressor(ctx, encoding.Identity) // it fails if the call has ended
+}
+
+// prepareLarge returns what to pass to gRPC's SendMsg in place of m. It takes over m and r,
+// also if it fails.
+func (s *Server) prepareLarge(ctx context.Context, m proto.Message, r *budget.Reservation) (any, error) {
+	if relay := s.relay(ctx); relay != nil {
+		return m.ProtoReflect().New().Interface(), s.toGRPC(relay.Deliver(ctx, m, r))
+	}
+	l, err := encodeLarge(m, r)
+	if err != nil {
+		return nil, s.toGRPC(err)
+	}
+	defer l.free()
+	return l.buffers(), nil
+}
+
+// sendCharged sends a message that is in memory already, and charges its size to the account
+// until it is sent.
+func (s *Server) sendCharged(stream grpc.ServerStream, a *budget.Account, m proto.Message, size int64) error {
+	if size <= budget.Small {
+		return stream.SendMsg(m)
+	}
+	prepared, err := s.prepareLarge(stream.Context(), m, a.Charge(size))
+	if err != nil {
+		return err
+	}
+	return stream.SendMsg(prepared)
+}
+
+// fit runs [budget.Fit] for the response of a unary call that reads the keys from key to end.
+func (s *Server) fit(ctx context.Context, key, end []byte, build func(allowed int64) (needed int64, err error)) error {
+	r, err := budget.Fit(ctx, func() *budget.Account { return s.Account(ctx, budget.Unary, key, end) }, build)
+	holdUntilSent(ctx, r)
+	return err
+}
+
+// neededBy turns the error of a read with a memory limit into the results of a function for
+// [budget.Fit].
+func neededBy(err error) (int64, error) {
+	if tooLarge, ok := errors.AsType[*kv.SizeError](err); ok {
+		return tooLarge.Bytes, nil
+	}
+	return 0, err
+}
+
+// measureOnly is the memory limit of a read that only finds out the size of its response.
+const measureOnly = -1
+
+// measure returns the memory that the response to r needs now.
+func (s *Server) measure(ctx context.Context, r *pb.RangeRequest) (int64, error) {
+	_, err := s.cfg.Store.RangeWithin(ctx, r, measureOnly)
+	return neededBy(err)
+}

@@ -1,0 +1,70 @@
+package etcdapi
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// streamedBytes is the approximate size of one message of a RangeStream.
+const streamedBytes = 1 << 20
+
+// RangeStream implements etcd's KV.RangeStream. It sends the response of Range in
+// several messages, and reads as fast as the client receives. Unlike etcd, it
+// supports all options of Range.
+func (s *kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
+	if err := kv.Check(r); err != nil {
+		return s.toGRPC(err)
+	}
+	ctx := out.Context()
+	sendUncompressed(ctx)
+	return s.read(ctx, r.Serializable, mayReadRange(r), func(checked *kv.Auth) error {
+		held, err := s.reserveForStream(ctx, r)
+		if err != nil {
+			return err
+		}
+		defer held.Release()
+		return s.cfg.Store.RangeStream(ctx, r, streamedBytes, func(part *pb.RangeResponse) error {
+			if permissionsChanged(checked, s.cfg.Store.Auth()) {
+				return rpctypes.ErrGRPCAuthOldRevision
+			}
+			if part.Header != nil {
+				s.fill(part.Header)
+			}
+			held.StartSending()
+			m := &pb.RangeStreamResponse{RangeResponse: part}
+			return s.sendCharged(out, held.Account(), m, int64(proto.Size(m)))
+		})
+	})
+}
+
+// reserveForStream reserves the memory in which the store reads the parts of a stream. The
+// stream keeps it to its end, because even between two parts the store holds the next value.
+func (s *Server) reserveForStream(ctx context.Context, r *pb.RangeRequest) (*budget.Reservation, error) {
+	// A part ends with the value that fills it. A range in another order than that of the
+	// keys is read completely before the first part.
+	onePart := int64(streamedBytes + s.cfg.MaxRequestBytes)
+	inKeyOrder := r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() != pb.RangeRequest_DESCEND
+	bulk := s.Account(ctx, budget.Bulk, r.GetKey(), r.GetRangeEnd())
+	if inKeyOrder {
+		if held := bulk.TryReserve(onePart); held != nil { // there is no need to measure
+			return held, nil
+		}
+	}
+	switch n, err := s.measure(ctx, r); {
+	case err != nil:
+		return nil, err
+	case n <= budget.Small:
+		return bulk.Charge(n), nil
+	case inKeyOrder && n > onePart:
+		return bulk.Reserve(ctx, onePart)
+	default:
+		return s.Account(ctx, budget.Unary, r.GetKey(), r.GetRangeEnd()).Reserve(ctx, n)
+	}
+}

@@ -1,0 +1,150 @@
+package etcdapi
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/budget"
+)
+
+// writeWithValues is write for a request whose response may hold keys and values. The
+// state machine can't wait for memory, so the response is estimated and reserved before the
+// request is proposed. size is the method of estimate for this type of request.
+func writeWithValues[Resp response, Req any](
+	ctx context.Context, s *Server, r Req, encode func(Req) ([]byte, error), size func(*estimate, Req) int64,
+) (resp Resp, err error) {
+	c, err := s.caller(ctx)
+	if err != nil {
+		return resp, s.toGRPC(err)
+	}
+	e := estimate{measure: func(r *pb.RangeRequest) int64 { return s.measureFor(ctx, c, r) }}
+	var held *budget.Reservation
+	if n := size(&e, r); n > budget.Small {
+		if held, err = s.Account(ctx, budget.Unary, e.key, e.end).Reserve(ctx, n); err != nil {
+			return resp, s.toGRPC(err)
+		}
+	}
+	limited, cancel := s.withRequestTimeout(ctx)
+	defer cancel()
+	resp, err = writeAs[Resp](limited, s, c, r, encode)
+	switch n := int64(proto.Size(resp)); {
+	case err != nil || n <= budget.Small:
+		held.Release()
+	case held == nil: // the keys have grown since the estimate
+		holdUntilSent(ctx, s.Account(ctx, budget.Unary, e.key, e.end).Charge(n))
+	default:
+		held.GrowTo(n)
+		holdUntilSent(ctx, held)
+	}
+	return resp, err
+}
+
+// measureFor returns the memory that the response to r needs now. It returns 0 if the caller
+// may not read the keys or the read fails: the state machine reports such errors.
+func (s *Server) measureFor(ctx context.Context, c kv.Caller, r *pb.RangeRequest) int64 {
+	if s.cfg.Store.Auth().MayRead(c, r.GetKey(), r.GetRangeEnd()) != nil {
+		return 0
+	}
+	n, _ := s.measure(ctx, r)
+	return n
+}
+
+// estimate finds out how much memory the response to a write needs, as far as the present
+// state of the store tells. Its methods return bytes.
+type estimate struct {
+	measure func(*pb.RangeRequest) int64
+
+	largest  int64
+	key, end []byte // of the largest range
+}
+
+func (e *estimate) txn(t *pb.TxnRequest) int64 { return e.largerBranch(t, nil) }
+
+// largerBranch estimates a transaction. earlier are the puts that the enclosing transactions
+// execute before t.
+func (e *estimate) largerBranch(t *pb.TxnRequest, earlier []*pb.PutRequest) int64 {
+	return max(e.branch(t.GetSuccess(), earlier), e.branch(t.GetFailure(), earlier))
+}
+
+func (e *estimate) branch(ops []*pb.RequestOp, earlier []*pb.PutRequest) (n int64) {
+	earlier = slices.Clip(earlier)
+	for i, op := range ops {
+		switch o := op.GetRequest().(type) {
+		case *pb.RequestOp_RequestRange:
+			n += e.read(o.RequestRange) + putInto(o.RequestRange, earlier)
+		case *pb.RequestOp_RequestPut:
+			n += e.put(o.RequestPut)
+		case *pb.RequestOp_RequestDeleteRange:
+			n += e.delete(o.RequestDeleteRange)
+		case *pb.RequestOp_RequestTxn:
+			n += e.largerBranch(o.RequestTxn, earlier)
+		}
+		if i < len(ops)-1 {
+			earlier = appendPuts(earlier, op)
+		}
+	}
+	return n
+}
+
+func (e *estimate) put(r *pb.PutRequest) int64 {
+	if !r.GetPrevKv() {
+		return 0
+	}
+	return e.read(&pb.RangeRequest{Key: r.GetKey()})
+}
+
+func (e *estimate) delete(r *pb.DeleteRangeRequest) int64 {
+	if !r.GetPrevKv() {
+		return 0
+	}
+	return e.read(&pb.RangeRequest{Key: r.GetKey(), RangeEnd: r.GetRangeEnd()})
+}
+
+func (e *estimate) read(r *pb.RangeRequest) int64 {
+	if r.GetCountOnly() {
+		return 0
+	}
+	n := e.measure(r)
+	if n >= e.largest {
+		e.largest, e.key, e.end = n, r.GetKey(), r.GetRangeEnd()
+	}
+	return n
+}
+
+// appendPuts appends the puts that op may execute.
+func appendPuts(puts []*pb.PutRequest, op *pb.RequestOp) []*pb.PutRequest {
+	if p := op.GetRequestPut(); p != nil {
+		return append(puts, p)
+	}
+	t := op.GetRequestTxn()
+	for _, nested := range slices.Concat(t.GetSuccess(), t.GetFailure()) {
+		puts = appendPuts(puts, nested)
+	}
+	return puts
+}
+
+// putInto returns the size of the puts whose keys r selects.
+func putInto(r *pb.RangeRequest, puts []*pb.PutRequest) (n int64) {
+	from, end := r.GetKey(), r.GetRangeEnd()
+	for _, p := range puts {
+		order := bytes.Compare(p.GetKey(), from)
+		if order == 0 || order > 0 && (string(end) == "\x00" || bytes.Compare(p.GetKey(), end) < 0) {
+			n += int64(len(p.GetKey()) + len(p.GetValue()))
+		}
+	}
+	return n
+}
+
+// returnsValues reports whether the response to t may hold keys and values.
+func returnsValues(t *pb.TxnRequest) bool {
+	return !allOps(t, func(op *pb.RequestOp) bool {
+		nested := op.GetRequestTxn()
+		return op.GetRequestRange() == nil && !op.GetRequestPut().GetPrevKv() && !op.GetRequestDeleteRange().GetPrevKv() &&
+			(nested == nil || !returnsValues(nested))
+	})
+}

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"context"
+	"math"
+	"runtime/debug"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/etcdapi"
+)
+
+// responseBytes returns ResponseBytes, or its default.
+func (l Limits) responseBytes() int64 {
+	if l.ResponseBytes > 0 {
+		return l.ResponseBytes
+	}
+	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
+		return limit / 4
+	}
+	return budget.DefaultLimit
+}
+
+// relay returns the call of the JSON gateway to which the context of a gRPC handler belongs,
+// or nil.
+func (s *Server) relay(ctx context.Context) etcdapi.Relay {
+	if c := s.gateway.Call(ctx); c != nil {
+		return c
+	}
+	return nil
+}
+
+// whyRequestsWait returns the reasons about requests that wait for memory or for a processor.
+// Anybody may read reasons, so only the log names users and keys.
+func (s *Server) whyRequestsWait() (reasons []event.Reason) {
+	if st := s.budget.Stats(); st.Noticeable() {
+		reasons = append(reasons, diagnose.Reason("responses_waiting",
+			"count", st.Requests, "time", st.Longest, "used", event.Bytes(st.Used), "limit", event.Bytes(st.Limit)))
+	}
+	if w := s.api.WaitingForPasswords(); w.Noticeable() {
+		reasons = append(reasons, diagnose.Reason("passwords_waiting", "count", w.Requests, "time", w.Longest))
+	}
+	return reasons
+}
