@@ -28,7 +28,7 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
-// listValues are stored under the keys "l0" and so on. Together they exceed the budget.
+// The number and size of the values under the keys "l0" and so on. Each exceeds the budget.
 const listKeys, listValue = 3, 1 << 20
 
 // memoryRig is a server with little memory for responses. It must run in a synctest bubble.
@@ -187,7 +187,7 @@ var largeRequests = map[string]func(*memoryRig, reader) error{
 	"console":    postForValues("/console/api/get", `{"key":"bDA="}`, listValue),
 	"WebSocket": func(r *memoryRig, how reader) error {
 		ctx := r.t.Context()
-		s, _, err := websocket.Dial(ctx, "ws://rig/v3/kv/range", &websocket.DialOptions{HTTPClient: r.httpClient(how, false)}) //nolint:bodyclose // Dial closes it
+		s, _, err := websocket.Dial(ctx, "ws://rig/v3/kv/range", &websocket.DialOptions{HTTPClient: r.httpClient(how, false)})
 		if err != nil {
 			return err
 		}

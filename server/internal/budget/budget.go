@@ -52,6 +52,9 @@ func New(limit int64, log *slog.Logger) *Budget {
 	return b
 }
 
+// Limit returns the size of the budget in bytes.
+func (b *Budget) Limit() int64 { return b.limit }
+
 // Close ends all waits with [ErrClosed], now and later. It may be called more than once.
 func (b *Budget) Close() { b.close() }
 
@@ -78,8 +81,9 @@ type Account struct {
 	budget  *Budget
 	request Request
 
-	sending  int       // number of reservations that are being sent
-	deadline time.Time // while sending > 0, the client counts as stalled after this time
+	sending  int           // number of reservations that are being sent
+	idle     chan struct{} // closed when sending falls to 0; nil if nobody waits for that
+	deadline time.Time     // while sending > 0, the client counts as stalled after this time
 }
 
 // Open returns an account for r. It need not be closed.
@@ -105,8 +109,14 @@ func (a *Account) shareFor(n int64) *share {
 }
 
 // Reserve waits until n bytes are reserved. The errors are [ErrClosed] and that of ctx.
-// All other reservations of the account must be released or being sent.
+// All other reservations of the account must be released or being sent. Reserve first waits
+// until those are sent, so a client that does not read gets no more memory.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
+	if idle := a.whenIdle(); idle != nil {
+		if err := a.budget.wait(ctx, idle); err != nil {
+			return nil, err
+		}
+	}
 	b, own := a.budget, a.shareFor(n)
 	r := &Reservation{account: a, bytes: n}
 	b.mu.Lock()
@@ -120,14 +130,7 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	b.scheduleCheck()
 	b.mu.Unlock()
 
-	var err error
-	select {
-	case <-w.admitted:
-	case <-ctx.Done():
-		err = ctx.Err()
-	case <-b.closed:
-		err = ErrClosed
-	}
+	err := b.wait(ctx, w.admitted)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.totals.Waited += time.Since(w.since)
@@ -138,6 +141,29 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	r.release() // w may have been admitted meanwhile
 	b.admit()   // the next waiter may need less
 	return nil, err
+}
+
+// whenIdle returns a channel that is closed when the account sends nothing, or nil if that is
+// so now.
+func (a *Account) whenIdle() <-chan struct{} {
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	if a.sending > 0 && a.idle == nil {
+		a.idle = make(chan struct{})
+	}
+	return a.idle
+}
+
+// wait returns nil when c is closed, or an error if ctx or the budget ends first.
+func (b *Budget) wait(ctx context.Context, c <-chan struct{}) error {
+	select {
+	case <-c:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-b.closed:
+		return ErrClosed
+	}
 }
 
 // TryReserve reserves n bytes that the caller would like to use, but can do without. It

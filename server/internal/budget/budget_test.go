@@ -222,6 +222,21 @@ func TestClientMustReadWhileOthersWait(t *testing.T) {
 	}
 }
 
+func TestStreamGetsNoMoreUntilItIsRead(t *testing.T) {
+	run(t, func(t *testing.T, r *rig) {
+		a := r.account(newConn())
+		first := r.reserve(a, mib)
+		first.StartSending()
+		second := r.reserve(a, mib)
+		if time.Sleep(time.Minute); !second.waits() || r.Stats().Aborted != 0 {
+			t.Fatalf("before the first message is sent: %+v", r.Stats())
+		}
+		if first.Release(); second.waits() {
+			t.Error("the stream still waits")
+		}
+	})
+}
+
 func TestClosedConnectionReleasesItsResponses(t *testing.T) {
 	run(t, func(t *testing.T, r *rig) {
 		conn := newConn()

@@ -53,20 +53,11 @@ func (b *Budget) check() {
 
 // takeStalled releases the reservations of stalled clients that requests wait for, and
 // returns the connections to close. Closing the connection is the only way to make gRPC
-// drop a message that it has queued.
+// drop a message that it has queued. Some request must be waiting.
 func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
-	wanted := map[*share]bool{}
-	for _, s := range b.shares() {
-		for w := range s.queue.all() {
-			if !w.wants.account.isStalled(now) { // otherwise a stream only waits for itself
-				wanted[s], wanted[&b.large] = true, true
-				break
-			}
-		}
-	}
 	stalled := map[Conn]*usage{}
 	for r := range b.held {
-		if r.stop != nil && wanted[r.share] && r.account.isStalled(now) {
+		if r.isStalled(now) && (r.share == &b.large || r.share.queue.len > 0) { // any waiter could use the large share
 			add(stalled, r.account.request.Conn, r)
 			r.release()
 		}

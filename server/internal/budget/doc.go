@@ -5,8 +5,8 @@
 // store, and releases them as the response is sent. It waits if the [Budget] has no room.
 // These rules keep the waits finite:
 //
-//   - A request that waits holds no reservation, except for messages that it has handed to
-//     the transport. Those are released without its help, so there is no deadlock.
+//   - A request that waits holds no reservation that only it can release, so there is no
+//     deadlock. The transport releases the messages that it has queued.
 //   - Connections take turns, and the request whose turn it is can't be overtaken. So
 //     neither a large request nor a client with few requests starves.
 //   - Large responses, medium ones and watches have separate shares of the budget. The

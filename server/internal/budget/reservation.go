@@ -51,9 +51,14 @@ func (r *Reservation) release() {
 	r.share.used -= r.bytes
 	r.share = nil
 	delete(r.account.budget.held, r)
-	if r.stop != nil {
-		r.stop()
-		r.account.sending--
+	if r.stop == nil {
+		return
+	}
+	r.stop()
+	a := r.account
+	if a.sending--; a.sending == 0 && a.idle != nil {
+		close(a.idle)
+		a.idle = nil
 	}
 }
 
@@ -149,5 +154,7 @@ func (w trackedWriter) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// isStalled reports whether a response waits for a client that has used up its credit.
-func (a *Account) isStalled(now time.Time) bool { return a.sending > 0 && now.After(a.deadline) }
+// isStalled reports whether the response waits for a client that has used up its credit.
+func (r *Reservation) isStalled(now time.Time) bool {
+	return r.stop != nil && now.After(r.account.deadline)
+}

@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -162,6 +163,29 @@ func TestOnlyLargeResponsesWaitForMemory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestListsOfKeysAreComplete: they fit into the memory that is guessed for them, or don't.
+func TestListsOfKeysAreComplete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c, free := newMemoryRig(t)
+		free()
+		const keys = 200
+		for i := range keys {
+			if _, err := c.Put(t.Context(), fmt.Sprintf("p%0999d", i), ""); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, limit := range []int64{0, 1, 150, 10_000} {
+			resp, err := c.Get(t.Context(), "p", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(limit))
+			if err != nil || int64(len(resp.Kvs)) != min(cmp.Or(limit, keys), keys) {
+				t.Fatalf("limit %d: %d keys, %v", limit, len((*pb.RangeResponse)(resp).GetKvs()), err)
+			}
+			if synctest.Wait(); r.api.cfg.Budget.Stats().Used != 0 {
+				t.Errorf("limit %d: memory stays reserved", limit)
+			}
+		}
+	})
 }
 
 func TestStoppingRefusesRequestsThatWait(t *testing.T) {

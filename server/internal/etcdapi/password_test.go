@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
-// TestPasswordsWaitForASlot: any number of requests with passwords wait, for longer than the
+// TestPasswordsWaitForASlot: requests with passwords wait, for longer than the
 // request timeout, and all other requests go on meanwhile.
 func TestPasswordsWaitForASlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
