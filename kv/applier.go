@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -35,7 +36,8 @@ type applier struct {
 	writer      mvcc.Writer
 	stateBuf    [stateLen]byte // used by writeBatch
 
-	onCommit func(time.Duration) // Options.OnCommit
+	onCommit      func(time.Duration) // Options.OnCommit
+	summaryLimits mvcc.SummaryLimits  // zero: the defaults
 
 	database       *database // the database that Apply writes to
 	wanted         bool      // a caller waits for the response of the current command
@@ -54,7 +56,14 @@ func (a *applier) attach(d *database) error {
 	a.view = view{Reader: mvcc.Reader{DB: d.db}, uncommitted: &a.pending, memory: unlimited()}
 	a.disk = mvcc.Reader{DB: d.db, OnDisk: true}
 	a.recent = newRecent(d.state.Load().applied)
-	return errors.Join(a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d), a.loadMigration(d))
+	if err := errors.Join(a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d), a.loadMigration(d)); err != nil {
+		return err
+	}
+	// A migration stores versions above the current revision.
+	newest := max(d.state.Load().current, a.cached.migration.Last.Revision)
+	d.summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
+	a.Summary = d.summary
+	return nil
 }
 
 // apply executes the commands of one Apply call.
@@ -92,6 +101,8 @@ func (a *applier) start() error {
 	a.rev, a.baseRevision, a.compacted = st.current, st.current, st.compacted
 	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.added = 0, 0, 0, 0
 	a.spansCalls = false
+	a.Indexed = a.database.index.complete()
+	a.disk.Indexed = a.Indexed
 	if !a.database.flushed.Swap(false) {
 		return nil
 	}
@@ -107,6 +118,7 @@ func (a *applier) start() error {
 // commands' bytes, which the caller of Apply may then reuse.
 func (a *applier) finish() error {
 	a.pending.reset()
+	a.keys = keyCursor{}
 	a.prefetched.reset()
 	a.unversioned.reset()
 	a.cached.leases.changedKeys = nil
@@ -191,7 +203,7 @@ func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revisi
 // false, the caller may use only the Meta field of the result.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	if whole || a.recent.overflowed { // a partial batch did not fit into recent
-		return a.get(key, math.MaxInt64)
+		return a.get(key, math.MaxInt64, mvcc.Detail(whole))
 	}
 	if c := a.pending.versionAt(key, math.MaxInt64); c != nil {
 		return *c, !c.Deleted(), nil
@@ -202,7 +214,7 @@ func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	if m, ok := a.prefetched.get(key); ok {
 		return mvcc.Change{Meta: m}, m.Version > 0, nil
 	}
-	return a.disk.Get(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest})
+	return a.disk.Find(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest}, mvcc.KeysOnly)
 }
 
 // write records a new version of key as a change of the current command. key and value

@@ -123,10 +123,17 @@ func (a *applier) writeBatch(st *state) (size int, err error) {
 	}
 	b := a.DB.NewBatchWithSize(size)
 	defer closeQuietly(b)
+	d := a.database
+	d.index.lock()
+	defer d.index.unlock()
+	if d.index.noteChanges(changes) && d.purger != nil {
+		d.purger.notify()
+	}
+	a.writer.Indexed = d.index.maintained()
 	if err := a.writer.Write(b, changes); err != nil {
 		return 0, err
 	}
-	if err := b.Set(stateKey, st.append(a.stateBuf[:0]), nil); err != nil {
+	if err := d.index.setState(b, st.append(a.stateBuf[:0])); err != nil {
 		return 0, err
 	}
 	if !st.unfinished {
@@ -141,7 +148,12 @@ func (a *applier) writeBatch(st *state) (size int, err error) {
 	if a.onCommit != nil {
 		a.onCommit(time.Since(started))
 	}
-	a.database.unflushed.Add(int64(b.Len()))
+	if a.pending.imported && len(changes) > 0 {
+		d.summary.Reset(changes[len(changes)-1].Main)
+	} else {
+		d.summary.Apply(changes)
+	}
+	d.unflushed.Add(int64(b.Len()))
 	a.cached.written.Add(int64(b.Len()))
 	a.recent.add(changes)
 	return b.Len(), nil
@@ -160,7 +172,12 @@ func (s *Store) removeUnfinished(d *database) error {
 		return fmt.Errorf("database %s: remove unfinished writes after revision %d: %w", d.name, st.current, err)
 	}
 	st.unfinished = false
-	if err := d.db.Set(stateKey, st.append(nil), pebble.NoSync); err != nil {
+	b := d.db.NewBatch()
+	defer closeQuietly(b)
+	if err := d.index.setState(b, st.append(nil)); err != nil {
+		return err
+	}
+	if err := d.db.Apply(b, pebble.NoSync); err != nil {
 		return err
 	}
 	d.state.Store(&st)
@@ -192,7 +209,7 @@ func (d *database) removeAfter(current int64) error {
 		}
 		for _, e := range events {
 			key = mvcc.AppendSuffix(mvcc.AppendPrefix(key[:0], e.Key), e.Revision)
-			if err := b.Delete(key, nil); err != nil {
+			if err := d.deleteVersion(b, key); err != nil {
 				return false, err
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 // database is one Pebble database of the store. Restore replaces the store's database;
@@ -18,6 +20,9 @@ type database struct {
 	state     atomic.Pointer[state] // as of the last commit; written only by the goroutine that calls Apply
 	flushed   atomic.Bool           // set when more data became durable; reset by the applier
 	unflushed atomic.Int64          // approximate number of bytes that are not flushed yet
+	index     index
+	summary   *mvcc.Summary // set before the database becomes the current one; nil if it never does
+	pages     pageCounts
 	readers   sync.WaitGroup
 	epoch     *epoch  // contains new readers; guarded by Store.mu
 	purger    *purger // set before the database becomes the current one; nil if it never does
@@ -31,7 +36,7 @@ type dbHandle struct {
 
 // openDatabase opens the database in the subdirectory name.
 func (s *Store) openDatabase(name string) (*database, error) {
-	d := &database{name: name}
+	d := &database{name: name, index: index{locked: make(chan struct{}, 1)}}
 	d.epoch = &epoch{of: d}
 	if err := s.verifyBeforeOpen(s.path(name)); err != nil {
 		return nil, err
@@ -42,6 +47,9 @@ func (s *Store) openDatabase(name string) (*database, error) {
 	}
 	d.db = db
 	st, err := readState(db, nil)
+	if err == nil {
+		err = d.index.load(db)
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open database %s: %w", s.path(name), err), db.Close())
 	}

@@ -2,9 +2,11 @@ package kv
 
 import (
 	"bytes"
+	"context"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -27,12 +29,12 @@ func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse
 	a.counters.deletes.Add(1)
 	rest := mvcc.SpanOf(r.GetKey(), r.GetRangeEnd())
 	leases := detachedLeases{span: rest}
+	var previous *[]*mvccpb.KeyValue
+	if a.wanted && r.GetPrevKv() {
+		previous = &resp.PrevKvs
+	}
 	for {
-		keys, next, err := a.keysToDelete(rest, func(c mvcc.Change) {
-			if a.wanted && r.GetPrevKv() {
-				resp.PrevKvs = append(resp.PrevKvs, c.KeyValue())
-			}
-		})
+		keys, next, err := a.keysToDelete(rest, previous)
 		if err != nil {
 			return nil, err
 		}
@@ -63,15 +65,17 @@ type leasedKey struct {
 	lease int64
 }
 
-// keysToDelete returns as many keys from the start of s as fit into the current batch,
-// and calls visit for each. next is the key at which to continue, or nil at the end of s.
-// The keys are valid until the batch is written. They are collected first because
-// deleting them during the scan would invalidate the scan.
-func (a *applier) keysToDelete(s mvcc.Span, visit func(mvcc.Change)) (keys []leasedKey, next []byte, err error) {
+// keysToDelete returns as many keys from the start of s as fit into the current batch. Unless
+// previous is nil, it also appends them to *previous, with their values. next is the key at which
+// to continue, or nil at the end of s. The keys are valid until the batch is written. They are
+// collected first because deleting them during the scan would invalidate the scan.
+func (a *applier) keysToDelete(s mvcc.Span, previous *[]*mvccpb.KeyValue) (keys []leasedKey, next []byte, err error) {
 	room := a.batchRoom()
-	err = a.scan(s, a.rev, func(c mvcc.Change) (bool, error) {
+	err = a.scan(context.Background(), s, a.rev, previous != nil, func(c *mvcc.Change) (bool, error) {
 		keys = append(keys, leasedKey{a.pending.arena.clone(c.Key), c.Lease})
-		visit(c)
+		if previous != nil {
+			*previous = append(*previous, c.KeyValue())
+		}
 		if room -= mvcc.BatchBytes(c.Key, nil); room > 0 || s.Single {
 			return true, nil
 		}

@@ -61,6 +61,12 @@
 // in memory: there a range needs a random read for each key, and the time to start and
 // the memory use grow with the number of keys.
 //
+// Two more structures make a request cost what it returns. The index (type index) has the
+// versions without their values, and serves requests that need few values or none. The
+// summary (mvcc.Summary) is a cache of how many keys there are in ranges that were read
+// before, and of the ranges whose keys are deleted. With it, the count in a response and
+// the first key of a queue need no scan.
+//
 // The event log lists the changed keys by revision, without values. Watches that start in
 // the past need it, and so does the purge, which then only visits changed keys. It costs
 // one Pebble entry for each Apply call, and a few bytes for each change.
@@ -82,8 +88,9 @@
 //
 //   - store.go: open, read, write and close a store
 //   - command.go, applier.go: how commands are encoded and applied
-//   - put.go, txn.go, range.go, stream.go, deleterange.go, lease.go, alarm.go, auth.go: the requests
+//   - put.go, txn.go, range.go, rangesort.go, stream.go, deleterange.go, lease.go, alarm.go, auth.go: the requests
 //   - batch.go, state.go: what one Apply call writes to Pebble
+//   - view.go, index.go, pagecounts.go: how keys are found and counted
 //   - snapshot.go: copies of the whole store for other members
 //   - export.go, import.go, restore.go: snapshot files in etcd's format; backup.go: in muster's first format
 //   - migration.go: how the store follows a running etcd

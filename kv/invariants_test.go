@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"testing"
@@ -42,8 +43,32 @@ func (s *Store) checkInvariants(t testing.TB) {
 			t.Fatalf("the event log has key %q at %v, but the version is missing", e.Key, rev)
 		}
 	}
+	s.checkIndex(t)
 	s.checkAttachments(t, newest)
 	s.checkCachedState(t, newest)
+}
+
+// checkIndex checks that a complete index has exactly one entry for each version.
+func (s *Store) checkIndex(t testing.TB) {
+	t.Helper()
+	if !s.live.index.complete() {
+		return
+	}
+	snapshot := s.live.db.NewSnapshot()
+	defer closeQuietly(snapshot)
+	describe := func(lower, upper []byte) (all []string) {
+		var r mvcc.Reader
+		must(t, eachEntry(context.Background(), snapshot, lower, upper, func(it *pebble.Iterator) error {
+			c, err := r.Decode(it)
+			all = append(all, fmt.Sprintf("%q %v %v %d", c.Key, c.Revision, c.Meta, c.ValueLen()))
+			it.Next()
+			return err
+		}))
+		return all
+	}
+	if got, want := describe(mvcc.IndexBounds()), describe(mvcc.Span{}.Bounds()); !slices.Equal(got, want) {
+		t.Fatalf("the index has\n%v\nbut the versions are\n%v", got, want)
+	}
 }
 
 // storedVersion is a version of a key.

@@ -27,7 +27,16 @@ type driver struct {
 
 func newDriver(t testing.TB) *driver {
 	t.Helper()
-	d := &driver{TB: t, Store: New(smallOptions(vfs.NewMem()))}
+	return openDriver(t, smallOptions(vfs.NewMem()))
+}
+
+// openDriver opens the store in the directory kv of opt.FS.
+func openDriver(t testing.TB, opt Options, adjust ...func(*Store)) *driver {
+	t.Helper()
+	d := &driver{TB: t, Store: New(opt)}
+	for _, f := range adjust {
+		f(d.Store)
+	}
 	must(t, d.opt.FS.MkdirAll("kv", 0o755))
 	_, err := d.Open("kv")
 	must(t, err)

@@ -1,6 +1,10 @@
 package kv
 
-import "go.etcd.io/etcd/api/v3/mvccpb"
+import (
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
 
 // LastChange returns the newest change of key at or before revision rev; 0 stands for the
 // current revision. If that change deleted the key, only Key and ModRevision are set, as
@@ -12,7 +16,7 @@ func (s *Store) LastChange(key []byte, rev int64) (change *mvccpb.KeyValue, err 
 		if err != nil {
 			return err
 		}
-		c, exists, err := v.get(key, rev)
+		c, exists, err := v.get(key, rev, mvcc.WithValues)
 		switch {
 		case exists:
 			change = c.KeyValue()

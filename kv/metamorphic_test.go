@@ -59,7 +59,8 @@ type world struct {
 	log          []logged // the applied log, divided into Apply calls
 	index        uint64
 	snapshots    int
-	dirs         int // number of directories used for the store
+	largeValues  bool // write a large value now and then, so that the store builds an index
+	dirs         int  // number of directories used for the store
 	dir          string
 	interrupted  int           // Apply calls that were interrupted by a crash between partial batches
 	purgeBatches chan struct{} // one value for each batch that the purger may write, see store
@@ -137,6 +138,9 @@ func (w *world) write() {
 			w.index++
 		}
 		req := w.requests().write()
+		if put, ok := req.(*pb.PutRequest); ok && w.largeValues && !put.IgnoreValue && w.rnd.IntN(40) == 0 {
+			put.Value = []byte(largeText)
+		}
 		reqs = append(reqs, req)
 		want = append(want, w.model.apply(req))
 		l.entries = append(l.entries, statemachine.Entry{Index: w.index, Command: encode(w.t, req), Wanted: w.rnd.IntN(4) > 0})
@@ -250,6 +254,7 @@ func TestMetamorphic(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, seed)
+			w.largeValues = seed%4 > 0
 			for range 400 {
 				switch n := w.rnd.IntN(100); {
 				case n < 50:

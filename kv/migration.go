@@ -44,7 +44,8 @@ func (s *Store) Migration() *record.Record {
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	return s.read(func(v *view) error {
 		var batch []etcdsnap.Change
-		err := v.scan(mvcc.Span{}, math.MaxInt64, func(c mvcc.Change) (_ bool, err error) {
+		v.Summary = nil // it may not have the newest versions yet
+		err := v.scan(context.Background(), mvcc.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
 			batch = append(batch, etcdsnap.Change{KeyValue: &mvccpb.KeyValue{Key: bytes.Clone(c.Key), ModRevision: c.Main}, Sub: c.Sub})
 			if len(batch) == 1000 {
 				batch, err = nil, visit(batch)

@@ -90,6 +90,7 @@ func (s *Store) pebbleOptions(d *database) *pebble.Options {
 		o.Levels[i].FilterType = pebble.TableFilter
 	}
 	o.Experimental.L0CompactionConcurrency = 4
+	o.Experimental.SpanPolicyFunc = d.index.spanPolicy
 	return o
 }
 

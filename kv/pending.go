@@ -18,9 +18,10 @@ import (
 type pending struct {
 	changes    []mvcc.Change
 	extraBytes int              // approximate memory use of the changes, without the bytes of the commands
+	imported   bool             // some changes come from another store, so version 1 need not mean that the key was created
 	older      []int32          // for each indexed change, the index of the previous change of its key, or -1
 	newest     map[string]int32 // index of the newest change of each key; the map keys alias changes
-	byKey      sortedIndexes    // index of one change of each key, sorted by key
+	byKey      sortedIndexes    // index of the oldest change of each key, sorted by key
 	arena      arena            // copies of keys and values that are not part of a command
 }
 
@@ -30,7 +31,7 @@ func (p *pending) reset() {
 		return
 	}
 	clear(p.changes) // let the commands be garbage collected
-	p.changes, p.older, p.extraBytes = p.changes[:0], p.older[:0], 0
+	p.changes, p.older, p.extraBytes, p.imported = p.changes[:0], p.older[:0], 0, false
 	clear(p.newest)
 	p.byKey.reset()
 	p.arena.reset()
@@ -85,6 +86,24 @@ func (p *pending) versionAt(key []byte, rev int64) *mvcc.Change {
 	return nil
 }
 
+// countChange returns by how much the pending changes up to revision rev raise the number of
+// keys in s. No change may be imported.
+func (p *pending) countChange(s mvcc.Span, rev int64) (n int64) {
+	for _, first := range p.keysIn(s) {
+		oldest := &p.changes[first]
+		if oldest.Main > rev {
+			continue
+		}
+		if oldest.Version != 1 { // the key existed before
+			n--
+		}
+		if !p.versionAt(oldest.Key, rev).Deleted() {
+			n++
+		}
+	}
+	return n
+}
+
 // rollback removes all changes but the first n.
 func (p *pending) rollback(n int) {
 	for i := len(p.older) - 1; i >= n; i-- {
@@ -102,7 +121,7 @@ func (p *pending) rollback(n int) {
 	p.changes = p.changes[:n]
 }
 
-// keysIn returns one index into p.changes for each changed key in s, sorted by key. The
+// keysIn returns the index of the oldest change of each changed key in s, sorted by key. The
 // result is valid until the next call of add.
 func (p *pending) keysIn(s mvcc.Span) []int32 {
 	p.index()

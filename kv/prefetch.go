@@ -33,7 +33,7 @@ func (a *applier) prefetch(entries []statemachine.Entry) error {
 	}
 	slices.SortFunc(p.keys, bytes.Compare)
 	for _, key := range p.keys {
-		c, _, err := a.disk.Get(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest})
+		c, _, err := a.disk.Find(key, mvcc.Revision{Main: math.MaxInt64, Sub: mvcc.Newest}, mvcc.KeysOnly)
 		if err != nil {
 			return err
 		}

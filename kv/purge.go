@@ -22,11 +22,11 @@ import (
 // only some of the deletes are on disk, no outdated version is the newest one left.
 //
 // The purger works in small batches with pauses in between, so that writes of the
-// applier don't queue behind it.
+// applier don't queue behind it. Between purges it builds the index, if that is needed.
 type purger struct {
 	s           *Store
 	database    *database
-	wake        chan struct{} // has a value if there may have been a compaction
+	wake        chan struct{} // has a value if there may be work
 	quit        chan struct{} // closed to stop the purger
 	done        chan struct{} // closed when it has stopped
 	lastApplied uint64        // applied index at the last pause
@@ -38,15 +38,16 @@ type purger struct {
 
 // purgeLimits bound how much compacted history is deleted at once. Tests lower them.
 type purgeLimits struct {
-	window   int           // approximate memory use of one purgeWindow, in bytes
-	batch    int           // size of one batch of deletes, in bytes
-	minPause time.Duration // minimum pause between two batches
+	window    int           // approximate memory use of one purgeWindow, in bytes
+	batch     int           // size of one batch of deletes, in bytes
+	minPause  time.Duration // minimum pause between two batches
+	indexStep int           // bytes of versions that one step of an indexBuilder reads
 
 	beforeBatch func(quit <-chan struct{}) error // called before each batch, if set
 }
 
 func defaultPurgeLimits() purgeLimits {
-	return purgeLimits{window: 16 << 20, batch: 64 << 10, minPause: time.Millisecond}
+	return purgeLimits{window: 16 << 20, batch: 64 << 10, minPause: time.Millisecond, indexStep: 4 << 20}
 }
 
 // startPurge starts the goroutine that deletes compacted history from d, which is about
@@ -60,7 +61,7 @@ func (s *Store) startPurge(d *database) {
 	go d.purger.run()
 }
 
-// notify tells the purger that there may have been a compaction.
+// notify tells the purger that there may have been a compaction, or that the index is needed.
 func (p *purger) notify() {
 	select {
 	case p.wake <- struct{}{}:
@@ -79,32 +80,46 @@ var errPurgeStopped = errors.New("stopped")
 
 func (p *purger) run() {
 	defer close(p.done)
+	builder := indexBuilder{p: p}
 	for {
 		select {
 		case <-p.quit:
 			return
 		case <-p.wake:
 		}
-		compacted := p.database.state.Load().compacted
-		if compacted <= p.purgedTo {
-			continue
+		worked, err := p.purgeCompacted()
+		if err == nil && !worked {
+			worked, err = builder.step()
 		}
-		p.s.nextEpoch(p.database).Wait()
-		err := p.purge(compacted)
 		if errors.Is(err, errPurgeStopped) {
 			return
 		}
 		if err != nil {
-			p.s.fail(fmt.Errorf("purge the history before revision %d: %w", compacted, err))
+			p.s.fail(err)
 			return
 		}
-		p.mu.Lock()
-		p.purgedTo = compacted
-		close(p.progressed)
-		p.progressed = make(chan struct{})
-		p.mu.Unlock()
-		p.notify() // there may have been another compaction
+		if worked {
+			p.notify() // there may be more work
+		}
 	}
+}
+
+// purgeCompacted deletes all compacted history, and reports whether there was any.
+func (p *purger) purgeCompacted() (worked bool, err error) {
+	compacted := p.database.state.Load().compacted
+	if compacted <= p.purgedTo {
+		return false, nil
+	}
+	p.s.nextEpoch(p.database).Wait()
+	if err := p.purge(compacted); err != nil {
+		return true, fmt.Errorf("purge the history before revision %d: %w", compacted, err)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.purgedTo = compacted
+	close(p.progressed)
+	p.progressed = make(chan struct{})
+	return true, nil
 }
 
 // pause sleeps between two batches of deletes. worked is the duration of the last batch.
@@ -117,15 +132,19 @@ func (p *purger) pause(worked time.Duration) error {
 	}
 	wait = max(wait, p.s.purge.minPause)
 	for {
-		select {
-		case <-p.quit:
-			return errPurgeStopped
-		case <-time.After(wait):
-		}
-		if !p.engineBusy() {
-			return nil
+		if err := p.sleep(wait); err != nil || !p.engineBusy() {
+			return err
 		}
 		wait = busyPause
+	}
+}
+
+func (p *purger) sleep(d time.Duration) error {
+	select {
+	case <-p.quit:
+		return errPurgeStopped
+	case <-time.After(d):
+		return nil
 	}
 }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -30,6 +32,11 @@ func (w *world) store() *Store {
 			return errPurgeStopped
 		}
 	}}
+	rnd := rand.New(rand.NewPCG(w.index, 0))
+	s.purge.indexStep = rnd.IntN(4000)
+	s.applier.summaryLimits = mvcc.SummaryLimits{
+		Bytes: 500 + rnd.IntN(5000), Segment: 2 + rnd.IntN(12), Least: 1 + rnd.IntN(3), Listed: 2 + rnd.IntN(8), Sparse: 1,
+	}
 	return s
 }
 
@@ -225,7 +232,7 @@ func TestPurgeWaitsForReaders(t *testing.T) {
 		if err := d.Purged(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the purge did not wait for a reader: %v", err)
 		}
-		it, ok, err := v.get([]byte("a"), v.rev)
+		it, ok, err := v.get([]byte("a"), v.rev, mvcc.WithValues)
 		if early = it.Main; !ok || err != nil {
 			t.Errorf("the reader found nothing: %v", err)
 		}
@@ -358,7 +365,7 @@ func TestPurgeAfterStart(t *testing.T) {
 	must(t, err)
 	d := &driver{TB: t, Store: s, index: 10}
 	for range 3 { // each fills a memtable of the initial size
-		d.put("large", string(make([]byte, 1<<20)))
+		d.put(strings.Repeat("k", 512<<10), "") // a large value would cause a flush, for the index
 	}
 	if n := s.live.db.Metrics().MemTable.Count; n < 3 {
 		t.Skipf("%d memtables", n)

@@ -163,15 +163,17 @@ func (w *purgeWindow) removeRecords() error {
 }
 
 // removeVersions deletes the versions of one key that can't be read any more, oldest
-// first. These are versions listed in k, and at most one earlier version, which the
-// previous compaction kept.
+// first. These are versions listed in k, and the earlier version that the previous
+// compaction kept.
 func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeKey) error {
 	prefix := mvcc.AppendPrefix(w.key[:0], user)
 	w.key = prefix
 	if !k.created {
-		if err := w.removePrevious(it, k.first); err != nil {
+		earlier, err := w.findEarlier(it, k.first)
+		if err != nil {
 			return err
 		}
+		k.obsolete = append(earlier, k.obsolete...)
 	}
 	if k.deleted && k.newest.Main < w.compacted {
 		k.obsolete = append(k.obsolete, k.newest)
@@ -185,27 +187,32 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 	return nil
 }
 
-// removePrevious deletes the version of a key that precedes the given revision. w.key
-// must hold the key's prefix. The search may read a block from disk, so the caller skips
-// it if that revision created the key: only a tombstone can precede a creation, and
-// tombstones are deleted separately.
-func (w *purgeWindow) removePrevious(it *pebble.Iterator, first mvcc.Revision) error {
+// findEarlier returns the versions of a key before the given revision that must be deleted,
+// oldest first. w.key must hold the key's prefix. The search may read a block from disk, so the
+// caller skips it if that revision created the key: only a tombstone can precede a creation,
+// and tombstones are deleted separately.
+//
+// There is usually one such version. The index can have more, if a release without an index
+// has finished a purge. They must go too, or one of them would become the newest.
+func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (earlier []mvcc.Revision, err error) {
 	w.key = mvcc.AppendSuffix(w.key, first)
-	found := it.SeekPrefixGE(w.key)
-	if found && bytes.Equal(it.Key(), w.key) {
-		found = it.Next()
+	if w.p.database.index.complete() {
+		mvcc.ToIndexKey(w.key)
 	}
-	if !found {
-		return it.Error()
+	for it.SeekPrefixGE(w.key); it.Valid(); it.Next() {
+		_, _, rev, ok := mvcc.SplitVersion(it.Key(), nil)
+		switch {
+		case !ok:
+			return nil, fmt.Errorf("damaged store: %x is not the key of a version", it.Key())
+		case rev == first:
+		case rev.Main >= w.compacted:
+			return nil, nil
+		default:
+			earlier = append(earlier, rev)
+		}
 	}
-	_, _, rev, ok := mvcc.SplitVersion(it.Key(), nil)
-	if !ok {
-		return fmt.Errorf("damaged store: %x is not the key of a version", it.Key())
-	}
-	if rev.Main >= w.compacted {
-		return nil
-	}
-	return w.remove(it.Key())
+	slices.Reverse(earlier)
+	return earlier, it.Error()
 }
 
 func (w *purgeWindow) openBatch() *pebble.Batch {
@@ -215,8 +222,9 @@ func (w *purgeWindow) openBatch() *pebble.Batch {
 	return w.batch
 }
 
-func (w *purgeWindow) remove(version []byte) error {
-	if err := w.openBatch().Delete(version, nil); err != nil {
+// remove deletes a version and its index entry, given the Pebble key of either.
+func (w *purgeWindow) remove(key []byte) error {
+	if err := w.p.database.deleteVersion(w.openBatch(), key); err != nil {
 		return err
 	}
 	if w.batch.Len() < w.p.s.purge.batch {

@@ -3,10 +3,8 @@ package kv
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"math"
 	"slices"
-	"sort"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -62,17 +60,20 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	}{}
 	resp := &reply.RangeResponse
 	resp.Header, reply.header.Revision = &reply.header, v.rev
-	c := collector{ctx: ctx, req: r, max: fetchLimit(r), budget: v.replyBudget(r), memory: &v.memory}
-	if err := v.scan(mvcc.SpanOf(r.GetKey(), r.GetRangeEnd()), rev, c.visit); err != nil {
+	c := collector{req: r, budget: v.replyBudget(r), memory: &v.memory}
+	span := mvcc.SpanOf(r.GetKey(), r.GetRangeEnd())
+	switch {
+	case r.GetCountOnly():
+		resp.Count, err = v.count(ctx, span, rev)
+	case !span.Single && selectsByRank(r):
+		resp.Count, resp.More, err = v.collectTop(ctx, span, rev, &c)
+	default:
+		resp.Count, resp.More, err = v.collect(ctx, span, rev, &c)
+	}
+	if err != nil {
 		return nil, err
 	}
-	resp.Count = c.count
-	sortKVs(c.kvs, r)
-	if limit := r.GetLimit(); limit > 0 && int64(len(c.kvs)) > limit {
-		c.kvs = c.kvs[:limit]
-		resp.More = true
-	}
-	if r.GetKeysOnly() {
+	if r.GetKeysOnly() && needsValues(r) {
 		for _, kv := range c.kvs {
 			kv.Value = nil
 		}
@@ -81,17 +82,77 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	return resp, nil
 }
 
-// fetchLimit returns how many keys to read: one more than the limit, to find out
-// whether there are more, or 0 for all keys.
+// collect reads keys in their order into c, then sorts them and applies the limit. It returns the
+// fields count and more of the response.
+func (v *view) collect(ctx context.Context, s mvcc.Span, rev int64, c *collector) (count int64, more bool, err error) {
+	r := c.req
+	most := fetchLimit(r)
+	// Skipped keys and the key after the last one should not cost their values. But reading all
+	// values in one scan is faster than looking each one up.
+	detail := mvcc.Detail(needsValues(r) && (s.Single || !filters(r) && (most == 0 || most > fewKeys)))
+	if v.memory.exceeded() {
+		detail = mvcc.KeysOnly
+	}
+	var taken, beforeLast int64
+	var resume []byte
+	visit := func(found *mvcc.Change) (bool, error) {
+		if count++; !passes(r, found) {
+			return true, nil
+		}
+		if more = most > 0 && taken == most; more {
+			return false, nil
+		}
+		taken, beforeLast = taken+1, count-1
+		if err := c.add(v, found); err != nil || !v.memory.exceeded() || detail == mvcc.KeysOnly || s.Single {
+			return true, err
+		}
+		resume = append(bytes.Clone(found.Key), 0)
+		return false, nil
+	}
+	err = v.scan(ctx, s, rev, detail, visit)
+	if resume != nil { // the rest is only measured, which needs no values
+		detail = mvcc.KeysOnly
+		err = v.scan(ctx, mvcc.Span{From: resume, To: s.To}, rev, detail, visit)
+	}
+	switch {
+	case err != nil || v.memory.exceeded():
+		return 0, false, err
+	case more && r.GetRevision() > 0 && v.uncommitted == nil:
+		count, err = v.countPage(ctx, s, rev, c.kvs[len(c.kvs)-1].Key, beforeLast)
+	case more:
+		count, err = v.count(ctx, s, rev)
+	}
+	sortKVs(c.kvs, r)
+	if limit := r.GetLimit(); limit > 0 && int64(len(c.kvs)) > limit {
+		c.kvs, more = c.kvs[:limit], true
+	}
+	return count, more, err
+}
+
+// fewKeys is the limit up to which values are looked up one by one.
+const fewKeys = 4
+
+// fetchLimit returns how many keys that pass the filters must be read, or 0 for all.
 func fetchLimit(r *pb.RangeRequest) int64 {
 	limit := r.GetLimit()
-	if !inKeyOrder(r.GetSortTarget(), r.GetSortOrder()) || filters(r) || limit <= 0 {
+	switch {
+	case limit <= 0 || limit == math.MaxInt64 || sortsAll(r):
 		return 0
-	}
-	if limit < math.MaxInt64 {
-		limit++
+	case r.GetSortTarget() != pb.RangeRequest_KEY:
+		return limit + 1 // etcd sorts one key more than it returns
 	}
 	return limit
+}
+
+// sortsAll reports whether r sorts all keys of its range, in another order than they are stored
+// in, before the limit is applied.
+func sortsAll(r *pb.RangeRequest) bool {
+	return !inKeyOrder(r.GetSortTarget(), r.GetSortOrder()) || filters(r) && r.GetSortTarget() != pb.RangeRequest_KEY
+}
+
+// needsValues reports whether r returns values or sorts by them.
+func needsValues(r *pb.RangeRequest) bool {
+	return !r.GetKeysOnly() || r.GetSortTarget() == pb.RangeRequest_VALUE
 }
 
 func inKeyOrder(target pb.RangeRequest_SortTarget, order pb.RangeRequest_SortOrder) bool {
@@ -113,50 +174,47 @@ func passes(r *pb.RangeRequest, c *mvcc.Change) bool {
 
 // collector collects the keys of one range request.
 type collector struct {
-	ctx   context.Context
 	req   *pb.RangeRequest
-	max   int64 // maximum length of kvs; 0: unlimited
-	count int64 // keys seen
 	kvs   []*mvccpb.KeyValue
 	slab  []mvccpb.KeyValue
 	bytes arena
 
 	memory *allowance
-	found  int64  // keys that belong in kvs
 	budget *int64 // bytes of keys and values that still fit into the reply; nil: unlimited
 }
 
-func (c *collector) visit(found mvcc.Change) (bool, error) {
-	if c.count%1024 == 1023 {
-		if err := c.ctx.Err(); err != nil {
-			return false, fmt.Errorf("range stopped after %d keys: %w", c.count, err)
-		}
+// size returns the memory that a key needs in the response.
+func (c *collector) size(found *mvcc.Change) int {
+	if needsValues(c.req) {
+		return kvMemory + len(found.Key) + found.ValueLen()
 	}
-	c.count++
-	if c.req.GetCountOnly() || c.max > 0 && c.found >= c.max || !passes(c.req, &found) {
-		return true, nil
-	}
+	return kvMemory + len(found.Key)
+}
+
+// add keeps a key that a scan of v has found, unless the request has run out of memory.
+func (c *collector) add(v *view, found *mvcc.Change) error {
 	if c.budget != nil {
-		if *c.budget -= int64(len(found.Key) + len(found.Value)); *c.budget < 0 {
-			return false, ErrAnswerTooLarge
+		if *c.budget -= int64(len(found.Key) + found.ValueLen()); *c.budget < 0 {
+			return ErrAnswerTooLarge
 		}
 	}
-	c.found++
-	size := kvMemory + len(found.Key)
-	if !c.req.GetKeysOnly() || c.req.GetSortTarget() == pb.RangeRequest_VALUE {
-		size += len(found.Value)
+	if !c.memory.take(c.size(found)) {
+		return nil
 	}
-	if c.memory.take(size) {
-		c.keep(&found)
+	if needsValues(c.req) {
+		if err := v.LoadValue(found); err != nil {
+			return err
+		}
 	}
-	return true, nil
+	c.keep(found)
+	return nil
 }
 
 // keep appends a copy of found to kvs. It avoids allocations for a single key, which
 // is the most common case, and for short lists.
 func (c *collector) keep(found *mvcc.Change) {
 	value := found.Value
-	valued := !c.req.GetKeysOnly() || c.req.GetSortTarget() == pb.RangeRequest_VALUE
+	valued := needsValues(c.req)
 	if !valued {
 		value = nil
 	}
@@ -184,47 +242,6 @@ func (c *collector) keep(found *mvcc.Change) {
 	}
 	c.kvs = append(c.kvs, kv)
 }
-
-// sortKVs uses the unstable sort.Sort, like etcd, so that keys that compare equal
-// have the same order too.
-func sortKVs(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
-	target, order := r.GetSortTarget(), r.GetSortOrder()
-	if target != pb.RangeRequest_KEY && order == pb.RangeRequest_NONE {
-		order = pb.RangeRequest_ASCEND
-	}
-	if inKeyOrder(target, order) {
-		return
-	}
-	s := kvSort{kvs: kvs}
-	switch target {
-	case pb.RangeRequest_KEY:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return bytes.Compare(a.Key, b.Key) < 0 }
-	case pb.RangeRequest_VERSION:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return a.Version < b.Version }
-	case pb.RangeRequest_CREATE:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return a.CreateRevision < b.CreateRevision }
-	case pb.RangeRequest_MOD:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return a.ModRevision < b.ModRevision }
-	case pb.RangeRequest_VALUE:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return bytes.Compare(a.Value, b.Value) < 0 }
-	default:
-		return // Check rejects unknown targets; without it, keep the order of keys
-	}
-	if order == pb.RangeRequest_DESCEND {
-		sort.Sort(sort.Reverse(s))
-		return
-	}
-	sort.Sort(s)
-}
-
-type kvSort struct {
-	kvs  []*mvccpb.KeyValue
-	less func(a, b *mvccpb.KeyValue) bool
-}
-
-func (s kvSort) Len() int           { return len(s.kvs) }
-func (s kvSort) Less(i, j int) bool { return s.less(s.kvs[i], s.kvs[j]) }
-func (s kvSort) Swap(i, j int)      { s.kvs[i], s.kvs[j] = s.kvs[j], s.kvs[i] }
 
 // maxReplyBytes is the maximum size of a gRPC message. A range request fails as
 // soon as its keys and values exceed it, before all of them are in memory.

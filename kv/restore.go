@@ -128,11 +128,9 @@ func InspectImage(ctx context.Context, fs vfs.FS, dir string) (info ImageInfo, e
 	if info.Hash, err = s.HashKV(ctx, 0); err != nil {
 		return info, err
 	}
-	err = s.read(func(v *view) error {
-		return v.scan(mvcc.Span{}, v.rev, func(mvcc.Change) (bool, error) {
-			info.Keys++
-			return true, ctx.Err()
-		})
+	err = s.read(func(v *view) (err error) {
+		info.Keys, err = v.count(ctx, mvcc.Span{}, v.rev)
+		return err
 	})
 	if err == nil {
 		err = eachVersion(ctx, d.db, st.current, st.compacted, func(mvcc.Change) { info.Versions++ })

@@ -242,13 +242,7 @@ func (s *Store) read(f func(*view) error) (err error) {
 		return err
 	}
 	v := readView(h)
-	defer func() {
-		if cerr := v.Close(); err == nil {
-			err = cerr
-		}
-		v.handle.release()
-		v.recycle()
-	}()
+	defer func() { err = cmp.Or(err, v.release()) }()
 	return f(v)
 }
 

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -41,10 +42,7 @@ func (s *Store) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, 
 		return err
 	}
 	err := st.run()
-	if cerr := st.close(); err == nil {
-		err = cerr
-	}
-	return err
+	return cmp.Or(err, st.view.release())
 }
 
 // sendParts sends a response in parts.
@@ -74,13 +72,13 @@ type stream struct {
 	chunk int // approximate size of a part in bytes
 	send  func(*pb.RangeResponse) error
 
-	span    mvcc.Span // the remaining range
-	handle  dbHandle  // keeps the database of cursor open
-	cursor  mvcc.Cursor
+	span    mvcc.Span // the whole range
+	view    *view     // keeps the database of cursor open
+	cursor  *mvcc.Cursor
 	rev     int64 // the revision to read
 	current int64 // the current revision at the start, for the header
 	sent    int64 // number of keys sent
-	count   int64 // number of keys found so far
+	count   int64 // number of keys in the range; without a limit, of those found so far
 	more    bool  // there are more keys than the limit
 }
 
@@ -90,62 +88,46 @@ func (st *stream) open(sp mvcc.Span) error {
 	if err != nil {
 		return err
 	}
-	cur := h.state.Load()
-	st.current = cur.current
-	if st.rev, err = readRevision(st.req.GetRevision(), cur.current, cur.compacted); err == nil {
-		err = st.openCursor(h, sp)
+	v := readView(h)
+	st.span, st.view, st.current = sp, v, v.rev
+	if st.rev, err = readRevision(st.req.GetRevision(), v.rev, v.compacted); err == nil && st.req.GetLimit() > 0 {
+		st.count, err = v.count(st.ctx, sp, st.rev)
 	}
 	if err != nil {
-		h.release()
+		return cmp.Or(err, v.release())
 	}
-	return err
-}
-
-// openCursor sets st.cursor to a new cursor at the first key of sp. On success, the
-// stream takes ownership of h.
-func (st *stream) openCursor(h dbHandle, sp mvcc.Span) error {
-	r := &mvcc.Reader{DB: h.db}
-	c, err := r.Scan(sp, st.rev)
-	if err != nil {
-		return err
-	}
-	h.doneOpening()
-	st.span, st.handle, st.cursor = sp, h, c
+	st.cursor = v.Scan(st.ctx, sp, st.rev, mvcc.Detail(needsValues(st.req)))
 	return nil
 }
 
-func (st *stream) close() error {
-	defer st.handle.release()
-	return st.cursor.Close()
-}
-
 // reopenCursor continues with a new iterator, so that a slow receiver does not keep
-// memtables and tables that have been replaced meanwhile. It returns ErrCompacted
-// if the revision has been compacted, because the rest of the range may have been
-// purged.
+// memtables and tables that have been replaced meanwhile. The new cursor is at the same key.
+// reopenCursor returns ErrCompacted if the revision has been compacted, because the rest of the
+// range may have been purged.
 func (st *stream) reopenCursor() error {
 	h, err := st.s.acquire()
 	if err != nil {
 		return err
 	}
-	old := *st
-	switch sp := st.span; {
-	case st.rev < h.state.Load().compacted:
-		err = ErrCompacted
-	case h.database != st.handle.database: // the restored database may have fewer keys
-	default:
-		sp.From = bytes.Clone(st.cursor.Key)
-		if err = st.openCursor(h, sp); err == nil {
-			return old.close()
-		}
+	v := readView(h)
+	switch {
+	case st.rev < v.compacted:
+		return cmp.Or(v.release(), ErrCompacted)
+	case h.database != st.view.handle.database: // the restored database may have fewer keys
+		return v.release()
 	}
-	h.release()
+	rest := mvcc.Span{From: bytes.Clone(st.cursor.Key), To: st.span.To}
+	err = st.view.release()
+	st.view, st.cursor = v, v.Scan(st.ctx, rest, st.rev, mvcc.Detail(needsValues(st.req)))
+	if !st.cursor.Next() {
+		return cmp.Or(st.cursor.Err, errKeyVanished)
+	}
 	return err
 }
 
 func (st *stream) run() error {
-	part, size := st.newPart(), 0
-	for ; st.cursor.OK; st.cursor.Next() {
+	part, size, limit := st.newPart(), 0, st.req.GetLimit()
+	for st.cursor.Next() {
 		if size >= st.chunk {
 			if err := st.sendPart(&pb.RangeResponse{Kvs: part.kvs}); err != nil {
 				return err
@@ -155,17 +137,15 @@ func (st *stream) run() error {
 			}
 			part, size = st.newPart(), 0
 		}
-		if st.count%1024 == 1023 && st.ctx.Err() != nil {
-			return st.canceled()
+		if limit <= 0 {
+			st.count++
 		}
-		st.count++
 		found := &st.cursor.Change
 		if !passes(st.req, found) {
 			continue
 		}
-		if limit := st.req.GetLimit(); limit > 0 && st.sent >= limit {
-			st.more = true // only count the remaining keys
-			continue
+		if st.more = limit > 0 && st.sent == limit; st.more {
+			break
 		}
 		st.sent++
 		part.keep(found)
@@ -189,13 +169,12 @@ const keyOverhead = 32
 // newPart returns a collector for the keys of the stream's next response.
 func (st *stream) newPart() *collector { return &collector{req: st.req} }
 
+// sendPart sends a part. The cursor has opened its iterator by then, if it needs one, so a purge
+// need not wait for the receiver.
 func (st *stream) sendPart(p *pb.RangeResponse) error {
-	if st.ctx.Err() != nil {
-		return st.canceled()
+	if err := st.ctx.Err(); err != nil {
+		return fmt.Errorf("range stopped after %d keys: %w", st.sent, err)
 	}
+	st.view.handle.doneOpening()
 	return st.send(p)
-}
-
-func (st *stream) canceled() error {
-	return fmt.Errorf("range stopped after %d keys: %w", st.count, st.ctx.Err())
 }

@@ -50,8 +50,9 @@ func (v *view) chooseBranch(t *pb.TxnRequest) (branch, error) {
 // the value of a missing key is always false.
 func (v *view) compare(c *pb.Compare) (holds bool, err error) {
 	found := false
-	err = v.scan(mvcc.SpanOf(c.GetKey(), c.GetRangeEnd()), v.rev, func(it mvcc.Change) (bool, error) {
-		found, holds = true, satisfies(&it, c)
+	span, detail := mvcc.SpanOf(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
+	err = v.scan(context.Background(), span, v.rev, detail, func(it *mvcc.Change) (bool, error) {
+		found, holds = true, satisfies(it, c)
 		return holds, nil
 	})
 	if !found {
@@ -244,8 +245,8 @@ func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 	}
 	left := a.limits.previousBytes
 	for _, s := range ranges {
-		err := a.scan(s, a.rev, func(c mvcc.Change) (bool, error) {
-			if left -= int64(len(c.Key)+len(c.Value)) + keyOverhead; left < 0 {
+		err := a.scan(context.Background(), s, a.rev, mvcc.KeysOnly, func(c *mvcc.Change) (bool, error) {
+			if left -= int64(len(c.Key)+c.ValueLen()) + keyOverhead; left < 0 {
 				return false, ErrPreviousTooLarge
 			}
 			return true, nil

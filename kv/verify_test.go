@@ -16,16 +16,18 @@ import (
 
 func fullSpeed(int) error { return nil }
 
-// onlyTable returns the path and the content of the table in a subdirectory of dir.
-func onlyTable(t *testing.T, dir string) (string, []byte) {
+// largestTable returns the path and the content of the largest table in a subdirectory of dir.
+func largestTable(t *testing.T, dir string) (path string, content []byte) {
 	t.Helper()
 	tables, _ := filepath.Glob(filepath.Join(dir, "*", "*.sst"))
-	if len(tables) != 1 {
-		t.Fatalf("tables: %q, want one", tables)
+	for _, table := range tables {
+		b, err := os.ReadFile(table)
+		must(t, err)
+		if len(b) > len(content) {
+			path, content = table, b
+		}
 	}
-	b, err := os.ReadFile(tables[0])
-	must(t, err)
-	return tables[0], b
+	return path, content
 }
 
 // The table has several versions of each key, so that it has every kind of block that the store uses.
@@ -33,7 +35,7 @@ func TestVerifyCoversEveryByteOfATable(t *testing.T) {
 	s, image := openFilledStore(t, vfs.Default, t.TempDir(), "value", 30), t.TempDir()
 	defer s.Close()
 	must(t, s.Checkpoint(image))
-	table, b := onlyTable(t, image)
+	table, b := largestTable(t, image)
 	files := []string{"db/" + filepath.Base(table)}
 	f, err := os.OpenFile(table, os.O_WRONLY, 0)
 	must(t, err)
@@ -63,7 +65,8 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			return err
 		},
 		"apply": func(t *testing.T, s *Store) error {
-			return apply(t, s, encode(t, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
+			values := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}
+			return apply(t, s, encode(t, &pb.TxnRequest{Compare: []*pb.Compare{values}}))
 		},
 		"compaction": func(t *testing.T, s *Store) error {
 			must(t, s.live.db.Set(stateKey, s.live.state.Load().append(nil), pebble.NoSync))
@@ -84,10 +87,13 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 		for _, how := range []string{"changed", "truncated"} {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				dir := t.TempDir()
-				must(t, openFilledStore(t, vfs.Default, dir, string(value), 10).Close())
+				filled := &driver{TB: t, Store: openFilledStore(t, vfs.Default, dir, string(value), 10)}
+				filled.waitForIndex()
+				must(t, filled.Reclaim(t.Context())) // so that one table has all values
+				must(t, filled.Close())
 				s := openFilledStore(t, vfs.Default, dir, "", 0)
 				defer s.Close()
-				table, b := onlyTable(t, dir)
+				table, b := largestTable(t, dir)
 				if b[len(b)/2] ^= 1; how == "truncated" {
 					b = b[:len(b)/2]
 				}

@@ -2,7 +2,8 @@ package kv
 
 import (
 	"bytes"
-	"fmt"
+	"context"
+	"math"
 	"sync"
 
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -12,105 +13,146 @@ import (
 // uncommitted changes of the current Apply call. Only one goroutine may use a view.
 type view struct {
 	mvcc.Reader
-	uncommitted    *pending // uncommitted changes of the applier; nil for readers
-	handle         dbHandle // keeps the database open for a reader; zero for the applier
-	rev            int64    // newest main revision to read
-	compacted      int64    // lower revisions can't be read
-	replyBytesLeft int64    // bytes of keys and values that still fit into the reply
+	uncommitted    *pending  // uncommitted changes of the applier; nil for readers
+	keys           keyCursor // the current scan
+	handle         dbHandle  // keeps the database open for a reader; zero for the applier
+	rev            int64     // newest main revision to read
+	compacted      int64     // lower revisions can't be read
+	replyBytesLeft int64     // bytes of keys and values that still fit into the reply
 	memory         allowance
 }
 
 // views is a pool of view objects, which lets reads reuse their buffers.
 var views = sync.Pool{New: func() any { return &view{} }}
 
-// readView returns a view of the current revision for a reader, who must return it
-// with recycle.
+// readView returns a view of the current revision for a reader, who must release it.
 func readView(h dbHandle) *view {
 	v, st := views.Get().(*view), h.state.Load()
 	*v = view{
-		Reader: mvcc.Reader{DB: h.db, Buffers: v.Buffers},
+		Reader: mvcc.Reader{DB: h.db, Summary: h.summary, Indexed: h.index.complete(), Buffers: v.Buffers},
 		handle: h, rev: st.current, compacted: st.compacted, replyBytesLeft: maxReplyBytes, memory: unlimited(),
 	}
 	return v
 }
 
-// recycle returns a closed view to the pool. Changes that it returned are invalid
-// from then on.
-func (v *view) recycle() {
+// release closes a reader's view, releases its database, and returns the view to the pool.
+// Changes that it returned are invalid from then on.
+func (v *view) release() error {
+	err := v.Close()
+	v.handle.release()
 	v.Trim()
 	*v = view{Reader: mvcc.Reader{Buffers: v.Buffers}}
 	views.Put(v)
+	return err
 }
 
 // get returns the version of key as of revision rev, and whether the key exists
 // then.
-func (v *view) get(key []byte, rev int64) (mvcc.Change, bool, error) {
+func (v *view) get(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, error) {
 	if v.uncommitted != nil {
 		if c := v.uncommitted.versionAt(key, rev); c != nil {
 			return *c, !c.Deleted(), nil
 		}
 	}
-	return v.Get(key, mvcc.Revision{Main: rev, Sub: mvcc.Newest})
+	return v.Find(key, mvcc.Revision{Main: rev, Sub: mvcc.Newest}, d)
 }
 
-// scan visits the existing keys of the span as of revision rev, in order, until
-// visit returns false or an error. The argument of visit is valid during the call.
-func (v *view) scan(s mvcc.Span, rev int64, visit func(mvcc.Change) (more bool, err error)) error {
+// scan visits the existing keys of the span as of revision rev, in order, until visit returns
+// false or an error. The argument of visit is valid during the call.
+func (v *view) scan(ctx context.Context, s mvcc.Span, rev int64, d mvcc.Detail, visit func(*mvcc.Change) (bool, error)) error {
 	if s.Single {
-		c, ok, err := v.get(s.From, rev)
-		if err != nil || !ok {
+		var exists bool
+		var err error
+		if v.keys.Change, exists, err = v.get(s.From, rev, d); err == nil && exists {
+			_, err = visit(&v.keys.Change)
+		}
+		return err
+	}
+	keys := v.cursor(ctx, s, rev, d)
+	for keys.next() {
+		if more, err := visit(&keys.Change); err != nil || !more {
 			return err
 		}
-		_, err = visit(c)
-		return err
 	}
-	if s.Empty() {
-		return nil
-	}
-	c, err := v.Scan(s, rev)
-	if err != nil {
-		return err
-	}
-	err = v.merge(&c, s, rev, visit)
-	if cerr := c.Close(); err == nil && cerr != nil {
-		err = fmt.Errorf("scan from %q: %w", s.From, cerr)
-	}
-	return err
+	return keys.stored.Err
 }
 
-// merge visits, in order, the keys that c reads from the database and the keys in s that
-// the current Apply call has changed in memory. The changes in memory take precedence.
-func (v *view) merge(c *mvcc.Cursor, s mvcc.Span, rev int64, visit func(mvcc.Change) (bool, error)) error {
-	var keys []int32
-	if v.uncommitted != nil {
-		keys = v.uncommitted.keysIn(s)
+// count returns the number of keys in the span as of revision rev.
+func (v *view) count(ctx context.Context, s mvcc.Span, rev int64) (n int64, err error) {
+	if s.Single || v.uncommitted != nil && v.uncommitted.imported {
+		err = v.scan(ctx, s, rev, mvcc.KeysOnly, func(*mvcc.Change) (bool, error) {
+			n++
+			return true, nil
+		})
+		return n, err
 	}
-	for c.OK || len(keys) > 0 {
-		order := -1
-		if len(keys) > 0 {
-			order = 1
-			if c.OK {
-				order = bytes.Compare(c.Key, v.uncommitted.changes[keys[0]].Key)
-			}
+	if v.uncommitted != nil && !s.Empty() {
+		n = v.uncommitted.countChange(s, rev)
+	}
+	stored := v.Scan(ctx, s, rev, mvcc.KeysOnly)
+	n += stored.Skip(math.MaxInt64)
+	return n, stored.Err
+}
+
+// keyCursor iterates over the keys of a span that exist at a revision. It merges the keys in the
+// database with the uncommitted changes, which take precedence.
+type keyCursor struct {
+	mvcc.Change // valid after next has returned true, until the next call
+
+	stored      *mvcc.Cursor // its field Err says why the iteration ended
+	ahead       bool         // stored is at a key that was not returned yet
+	uncommitted *pending
+	changed     []int32 // the remaining keys of the span that have uncommitted changes
+	rev         int64
+}
+
+// cursor returns a cursor before the first key of s, which must not be a single key. It ends the
+// view's previous scan.
+func (v *view) cursor(ctx context.Context, s mvcc.Span, rev int64, d mvcc.Detail) *keyCursor {
+	v.keys = keyCursor{stored: v.Scan(ctx, s, rev, d), uncommitted: v.uncommitted, rev: rev}
+	if v.uncommitted != nil && !s.Empty() {
+		v.keys.changed = v.uncommitted.keysIn(s)
+	}
+	return &v.keys
+}
+
+// next moves to the next key. It returns false at the end of the span, and after an error.
+func (c *keyCursor) next() bool {
+	for {
+		c.ahead = c.ahead || c.stored.Next()
+		if len(c.changed) == 0 || c.stored.Err != nil {
+			break
 		}
-		found := c.Change
-		if order >= 0 {
-			ours := v.uncommitted.versionAt(v.uncommitted.changes[keys[0]].Key, rev)
-			keys = keys[1:]
-			if ours != nil {
-				found = *ours
-			} else if order > 0 {
-				continue // the key was changed only after rev
-			}
+		key := c.uncommitted.changes[c.changed[0]].Key
+		order := 1
+		if c.ahead {
+			order = bytes.Compare(c.stored.Key, key)
 		}
-		if !found.Deleted() {
-			if more, err := visit(found); err != nil || !more {
-				return err
-			}
+		if order < 0 {
+			break
 		}
-		if order <= 0 {
-			c.Next()
+		c.changed = c.changed[1:]
+		change := c.uncommitted.versionAt(key, c.rev)
+		if change == nil {
+			continue // the key was changed only after rev
+		}
+		c.ahead = c.ahead && order > 0
+		if !change.Deleted() {
+			c.Change = *change
+			return true
 		}
 	}
-	return c.Err
+	found := c.ahead
+	c.Change, c.ahead = c.stored.Change, false
+	return found
+}
+
+// skip moves past the next n keys.
+func (c *keyCursor) skip(n int64) {
+	for ; n > 0 && (c.ahead || len(c.changed) > 0); n-- {
+		if !c.next() {
+			return
+		}
+	}
+	c.stored.Skip(n)
 }

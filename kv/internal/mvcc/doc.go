@@ -1,6 +1,5 @@
 // Package mvcc defines how package kv encodes keys, versions and the event log in
-// Pebble. It contains only encoding and ordering, and has no state. Only kv imports
-// it.
+// Pebble, and reads and writes them. Only kv imports it.
 //
 // # Keyspaces
 //
@@ -8,9 +7,11 @@
 //
 //	'a' + lease(8) + user key                  the user key is attached to the lease
 //	'e' + main(8) + sub(4)                     event log record, see [AppendEvent]
+//	'i' + escaped user key + 00 [+ revision]   index entry: a version without its value
 //	'k' + escaped user key + 00 [+ revision]   one version of a user key
 //	'l' + lease(8)                             a lease
 //	'm' + name                                 state of the store, and alarms
+//	'n' + name                                 state of the index; not replicated
 //	'u' + kind(1) + name                       users, roles and authentication settings
 //
 // # Versions
@@ -36,4 +37,15 @@
 //	+------------------------+-----------------+---------------+----------+
 //
 // It has at least three bytes. The value of a tombstone is empty.
+//
+// # The index
+//
+// Pebble reads whole blocks, so a scan of the versions pays for their values. A store with
+// large values therefore has a second copy of each version in the keyspace 'i', with the
+// length of the value, as a uvarint, in place of the value.
+//
+// # Counts and deleted keys
+//
+// A [Summary] in memory remembers how many keys there are in ranges that were scanned before,
+// and which ranges have only deleted keys. A [Cursor] uses and extends it.
 package mvcc

@@ -10,9 +10,11 @@ import (
 const (
 	attachSpace = 'a'
 	eventSpace  = 'e'
+	indexSpace  = 'i'
 	keySpace    = 'k'
 	leaseSpace  = 'l'
 	metaSpace   = 'm'
+	localSpace  = 'n'
 	authSpace   = 'u'
 )
 
@@ -54,23 +56,30 @@ func AppendSuffix(dst []byte, r Revision) []byte {
 	return binary.BigEndian.AppendUint32(dst, ^r.Sub)
 }
 
-// appendBound appends a Pebble key that sorts before all versions of user keys >=
-// user, and after those of lower user keys.
-func appendBound(dst, user []byte) []byte { return appendEscaped(append(dst, keySpace), user) }
+// appendBound appends a Pebble key of the given keyspace that sorts before all versions of
+// user keys >= user, and after those of lower user keys.
+func appendBound(dst []byte, space byte, user []byte) []byte {
+	return appendEscaped(append(dst, space), user)
+}
 
-// SplitVersion splits the Pebble key of a version into user key and revision. buf is
-// scratch space for unescaping, and is returned, possibly grown, as newBuf. user aliases
-// either key or newBuf. ok is false if key is not the key of a version.
-func SplitVersion(key, buf []byte) (user, newBuf []byte, r Revision, ok bool) {
+// revisionOf returns the revision in the Pebble key of a version or of an index entry. ok is
+// false if key is neither.
+func revisionOf(key []byte) (r Revision, ok bool) {
 	n := len(key) - SuffixLen
-	if n < 2 || key[0] != keySpace || key[n-1] != terminator {
+	if n < 2 || key[0] != keySpace && key[0] != indexSpace || key[n-1] != terminator {
+		return Revision{}, false
+	}
+	return Revision{Main: int64(^binary.BigEndian.Uint64(key[n:])), Sub: ^binary.BigEndian.Uint32(key[n+8:])}, true
+}
+
+// SplitVersion splits the Pebble key of a version or of an index entry into user key and
+// revision. buf is scratch space for unescaping, and is returned, possibly grown, as newBuf.
+// user aliases either key or newBuf. ok is false if key is neither.
+func SplitVersion(key, buf []byte) (user, newBuf []byte, r Revision, ok bool) {
+	if r, ok = revisionOf(key); !ok {
 		return nil, buf, Revision{}, false
 	}
-	r = Revision{
-		Main: int64(^binary.BigEndian.Uint64(key[n:])),
-		Sub:  ^binary.BigEndian.Uint32(key[n+8:]),
-	}
-	user = key[1 : n-1]
+	user = key[1 : len(key)-SuffixLen-1]
 	if bytes.IndexByte(user, escape) < 0 {
 		return user, buf, r, true
 	}

@@ -2,7 +2,10 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -13,7 +16,21 @@ type Change struct {
 	Key, Value []byte
 	Revision
 	Meta
+
+	omitted int // length of the value if it was not read
 }
+
+// ValueLen returns the length of the value, even if the value was not read.
+func (c *Change) ValueLen() int { return len(c.Value) + c.omitted }
+
+// Detail says how much of a version a caller needs.
+type Detail bool
+
+// With KeysOnly, a [Reader] may leave out the field Value of a [Change].
+const (
+	KeysOnly   Detail = false
+	WithValues Detail = true
+)
 
 // Deleted reports whether the change deleted the key.
 func (c *Change) Deleted() bool { return c.Version == 0 }
@@ -35,17 +52,21 @@ func (c *Change) KeyValue() *mvccpb.KeyValue {
 // consistent without a lock. The slices that it returns are valid until its next call.
 // Only one goroutine may use it.
 type Reader struct {
-	DB     *pebble.DB
-	OnDisk bool // read only flushed tables, and expect most keys to be absent
+	DB      *pebble.DB
+	Summary *Summary // of DB; may be nil
+	Indexed bool     // the index of DB was complete before the reader opened its iterators
+	OnDisk  bool     // read only flushed tables, and expect most keys to be absent
 	Buffers
 
-	point *pebble.Iterator // used by Get; opened on first use
+	point  *pebble.Iterator // used by Get; opened on first use
+	cursor Cursor
 }
 
 // Buffers holds scratch space for keys, which a [Reader] reuses between calls.
 type Buffers struct {
 	seek, lower, upper []byte
 	user               []byte // unescaped user key
+	listed             []byte // keys for the summary
 }
 
 // maxBuffers is the total capacity, in bytes, above which [Buffers.Trim] frees the
@@ -54,30 +75,45 @@ const maxBuffers = 64 << 10
 
 // Trim drops the buffers if they are large.
 func (b *Buffers) Trim() {
-	if cap(b.seek)+cap(b.lower)+cap(b.upper)+cap(b.user) > maxBuffers {
+	if cap(b.seek)+cap(b.lower)+cap(b.upper)+cap(b.user)+cap(b.listed) > maxBuffers {
 		*b = Buffers{}
 	}
 }
 
-// Close closes the iterator of Get. The reader can be used again afterwards, and then
-// sees what was written in the meantime.
-func (r *Reader) Close() error {
-	if r.point == nil {
-		return nil
+// Close closes the reader's iterators, and ends its scan. The reader can be used again
+// afterwards, and then sees what was written in the meantime.
+func (r *Reader) Close() (err error) {
+	for _, it := range [...]*pebble.Iterator{r.point, r.cursor.it} {
+		if it != nil {
+			err = cmp.Or(it.Close(), err)
+		}
 	}
-	err := r.point.Close()
-	r.point = nil
+	r.point, r.cursor = nil, Cursor{}
 	return err
+}
+
+// spaceFor returns the keyspace in which versions are cheapest to read.
+func (r *Reader) spaceFor(d Detail) byte {
+	if r.Indexed && d == KeysOnly {
+		return indexSpace
+	}
+	return keySpace
 }
 
 // Get returns the newest version of key at or before a revision. ok is false if the
 // key did not exist then.
 func (r *Reader) Get(key []byte, at Revision) (c Change, ok bool, err error) {
+	return r.Find(key, at, WithValues)
+}
+
+// Find is like [Reader.Get], for a caller that may not need the value.
+func (r *Reader) Find(key []byte, at Revision, d Detail) (c Change, ok bool, err error) {
 	if r.point == nil {
 		r.point, err = r.DB.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: r.OnDisk, UseL6Filters: r.OnDisk})
 	}
 	if err == nil {
 		r.seek = AppendSuffix(AppendPrefix(r.seek[:0], key), at)
+		r.seek[0] = r.spaceFor(d)
 		if r.point.SeekPrefixGE(r.seek) {
 			c, err = r.Decode(r.point)
 		} else {
@@ -90,97 +126,46 @@ func (r *Reader) Get(key []byte, at Revision) (c Change, ok bool, err error) {
 	return c, !c.Deleted(), nil
 }
 
-// Decode decodes the version at the iterator's position.
+// LoadValue reads the value of a version that the reader's cursor has returned without it.
+func (r *Reader) LoadValue(c *Change) error {
+	if c.omitted == 0 {
+		return nil
+	}
+	whole, _, err := r.Get(c.Key, c.Revision)
+	if err != nil {
+		return err
+	}
+	if whole.Revision != c.Revision {
+		return fmt.Errorf("damaged store: the index has key %q at revision %d, but that version is missing", c.Key, c.Main)
+	}
+	c.Value, c.omitted = whole.Value, 0
+	return nil
+}
+
+// Decode decodes the version or the index entry at the iterator's position.
 func (r *Reader) Decode(it *pebble.Iterator) (c Change, err error) {
 	var ok bool
-	if c.Key, r.user, c.Revision, ok = SplitVersion(it.Key(), r.user); !ok {
-		return Change{}, fmt.Errorf("damaged store: %x is not the key of a version", it.Key())
+	key := it.Key()
+	if c.Key, r.user, c.Revision, ok = SplitVersion(key, r.user); !ok {
+		return Change{}, errNoVersion(key)
 	}
 	stored, err := it.ValueAndErr()
 	if err != nil {
 		return Change{}, err
 	}
-	if c.Meta, c.Value, ok = SplitValue(stored, c.Main); !ok {
+	c.Meta, c.Value, ok = SplitValue(stored, c.Main)
+	if ok && key[0] == indexSpace && !c.Deleted() {
+		length, n := binary.Uvarint(c.Value)
+		c.Value, c.omitted, ok = nil, int(length), n > 0 && length <= math.MaxInt32
+	}
+	if !ok {
 		return Change{}, fmt.Errorf("damaged store: invalid value of key %q at revision %d", c.Key, c.Main)
 	}
 	return c, nil
 }
 
-// Cursor iterates over the keys of a span that exist at a revision.
-type Cursor struct {
-	Change      // valid if OK
-	OK     bool // false at the end, and after an error
-	Err    error
-
-	r    *Reader
-	it   *pebble.Iterator
-	main int64
-}
-
-// Scan returns a cursor at the first key of the span that exists at a main revision.
-// The caller must close it. The span must not be a single key.
-func (r *Reader) Scan(s Span, main int64) (Cursor, error) {
-	r.lower, r.upper = s.appendBounds(r.lower[:0], r.upper[:0])
-	it, err := r.DB.NewIter(&pebble.IterOptions{LowerBound: r.lower, UpperBound: r.upper}) // NewIter copies the bounds
-	if err != nil {
-		return Cursor{}, fmt.Errorf("scan from %q: %w", s.From, err)
-	}
-	c := Cursor{r: r, it: it, main: main}
-	it.First()
-	c.skipToLive()
-	return c, nil
-}
-
-// Close closes the cursor.
-func (c *Cursor) Close() error { return c.it.Close() }
-
-// Next moves the cursor to the next key.
-func (c *Cursor) Next() {
-	if c.OK {
-		c.skipKey()
-		c.skipToLive()
-	}
-}
-
-// skipToLive moves forward to the next version that is current at the cursor's revision
-// and not a tombstone. It does not move if the iterator is already at such a version.
-func (c *Cursor) skipToLive() {
-	c.OK = false
-	for c.it.Valid() {
-		if c.Change, c.Err = c.r.Decode(c.it); c.Err != nil {
-			return
-		}
-		switch {
-		case c.Main > c.main:
-			c.skipNewer()
-		case c.Deleted():
-			c.skipKey()
-		default:
-			c.OK = true
-			return
-		}
-	}
-	c.Err = c.it.Error()
-}
-
-// skipNewer skips the versions of the current key that are newer than the cursor's
-// revision. It tries Next before seeking, because during a large range delete each key
-// has only its tombstone to skip.
-func (c *Cursor) skipNewer() {
-	c.r.seek = AppendSuffix(append(c.r.seek[:0], prefixOf(c.it.Key())...), Revision{Main: c.main, Sub: Newest})
-	if c.it.Next() && bytes.Compare(c.it.Key(), c.r.seek) < 0 {
-		c.it.SeekGE(c.r.seek)
-	}
-}
-
-// skipKey skips the remaining versions of the current key. It tries Next before seeking,
-// because most keys have few versions.
-func (c *Cursor) skipKey() {
-	prefix := append(c.r.seek[:0], prefixOf(c.it.Key())...)
-	c.r.seek = prefix
-	if c.it.Next() && len(c.it.Key()) > len(prefix) && bytes.HasPrefix(c.it.Key(), prefix) {
-		c.it.NextPrefix()
-	}
+func errNoVersion(key []byte) error {
+	return fmt.Errorf("damaged store: %x is not the key of a version", key)
 }
 
 // VisitEntries calls visit for each entry of a database with lower <= key < upper, until

@@ -37,14 +37,14 @@ func (s Span) Contains(key []byte) bool {
 
 // Bounds returns the bounds of the span's versions in Pebble. The span must not be a
 // single key.
-func (s Span) Bounds() (lower, upper []byte) { return s.appendBounds(nil, nil) }
+func (s Span) Bounds() (lower, upper []byte) { return s.appendBounds(keySpace, nil, nil) }
 
-func (s Span) appendBounds(lower, upper []byte) ([]byte, []byte) {
-	lower = appendBound(lower, s.From)
+func (s Span) appendBounds(space byte, lower, upper []byte) ([]byte, []byte) {
+	lower = appendBound(lower, space, s.From)
 	if s.To == nil {
-		return lower, append(upper, keySpace+1)
+		return lower, append(upper, space+1)
 	}
-	return lower, appendBound(upper, s.To)
+	return lower, appendBound(upper, space, s.To)
 }
 
 // Spans is an immutable set of keys, stored as sorted ranges that neither overlap nor

@@ -60,8 +60,8 @@ func AuthBounds(kind byte) (lower, upper []byte) {
 	return []byte{authSpace, kind}, []byte{authSpace, kind + 1}
 }
 
-// UnversionedSpaces returns all keyspaces except those of versions and of the event
-// log, in order.
+// UnversionedSpaces returns the keyspaces of the replicated records that have no revisions,
+// in order.
 func UnversionedSpaces() []byte { return []byte{attachSpace, leaseSpace, metaSpace, authSpace} }
 
 // LeaseAndAuthSpaces returns the first bytes of the records of leases, users and roles.

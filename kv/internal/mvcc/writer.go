@@ -15,6 +15,8 @@ type Writer struct {
 	// compacted history still looks for the key's older versions. Write resets the field.
 	MissedDelete bool
 
+	Indexed bool // also write index entries
+
 	key, record []byte
 	order       []int32 // indexes of the changes, sorted by key
 }
@@ -30,6 +32,11 @@ func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 		w.order = append(w.order, int32(i))
 	}
 	slices.SortFunc(w.order, func(i, j int32) int { return bytes.Compare(changes[i].Key, changes[j].Key) })
+	if w.Indexed {
+		for _, i := range w.order {
+			w.WriteIndexEntry(b, &changes[i])
+		}
+	}
 	for _, i := range w.order {
 		w.version(b, &changes[i])
 	}

@@ -1,0 +1,138 @@
+package kv
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// indexBuilder builds the index of a database in steps. The purger runs them between its
+// purges, so that no version is deleted while its index entry is being added.
+type indexBuilder struct {
+	p      *purger
+	next   []byte // Pebble key of the version with which the next step starts; nil: the first
+	phase  int32  // the phase to which next belongs
+	reader mvcc.Reader
+	writer mvcc.Writer
+}
+
+// step does a small part of the remaining work, and reports whether there was any.
+func (b *indexBuilder) step() (worked bool, err error) {
+	d := b.p.database
+	if phase := d.index.phase.Load(); phase != b.phase {
+		b.phase, b.next = phase, nil
+	}
+	started := time.Now()
+	switch b.phase {
+	case indexUnknown:
+		err = b.search()
+	case indexNeeded:
+		err = b.advance(indexBuilding)
+	case indexBuilding:
+		err = b.build()
+	default:
+		return false, nil
+	}
+	if err != nil {
+		return true, fmt.Errorf("build the index: %w", err)
+	}
+	if b.next == nil {
+		return true, nil
+	}
+	return true, b.p.pause(time.Since(started))
+}
+
+// visit calls f for the next versions, and reports whether it has reached the last one.
+func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
+	lower, upper := mvcc.Span{}.Bounds()
+	if b.next != nil {
+		lower, b.next = b.next, nil
+	}
+	left := b.p.s.purge.indexStep
+	err = mvcc.VisitEntries(b.p.database.db, lower, upper, func(it *pebble.Iterator) (bool, error) {
+		if left < 0 {
+			b.next = bytes.Clone(it.Key())
+			return false, nil
+		}
+		c, err := b.reader.Decode(it)
+		if err != nil {
+			return false, err
+		}
+		f(&c)
+		left -= mvcc.BatchBytes(c.Key, c.Value)
+		it.Next()
+		return true, nil
+	})
+	return b.next == nil, err
+}
+
+// search looks for a large value.
+func (b *indexBuilder) search() error {
+	found := false
+	done, err := b.visit(func(c *mvcc.Change) { found = found || len(c.Value) >= largeValue })
+	switch {
+	case err != nil:
+		return err
+	case found:
+		return b.advance(indexBuilding)
+	case done:
+		return b.advance(indexUnneeded)
+	}
+	return nil
+}
+
+// build adds the index entries of the next versions.
+func (b *indexBuilder) build() error {
+	d := b.p.database
+	batch := d.db.NewBatch()
+	defer closeQuietly(batch)
+	done, err := b.visit(func(c *mvcc.Change) { b.writer.WriteIndexEntry(batch, c) })
+	if err == nil {
+		err = d.db.Apply(batch, pebble.NoSync)
+	}
+	if err != nil || !done {
+		return err
+	}
+	// The applier looks up keys in flushed tables only, so the entries must be there first.
+	for err = b.p.s.flush(d); diskio.IsFull(err); err = b.p.s.flush(d) {
+		if err := b.p.sleep(b.p.s.retryDelay); err != nil {
+			return err
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return b.advance(indexComplete)
+}
+
+// advance moves the index to the next phase, unless the applier has changed the phase
+// meanwhile. Except at the end of a build, it deletes all entries, which may be outdated.
+func (b *indexBuilder) advance(next int32) error {
+	d := b.p.database
+	batch := d.db.NewBatch()
+	defer closeQuietly(batch)
+	if next != indexComplete {
+		lower, upper := mvcc.IndexBounds()
+		err := mvcc.VisitEntries(d.db, lower, upper, func(*pebble.Iterator) (bool, error) {
+			return false, batch.DeleteRange(lower, upper, nil)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	d.index.lock()
+	defer d.index.unlock()
+	state, _, err := readUnversioned(d.db, stateKey)
+	if err != nil || !d.index.phase.CompareAndSwap(b.phase, next) {
+		return err
+	}
+	if err := d.index.setState(batch, state); err != nil {
+		return err
+	}
+	return d.db.Apply(batch, pebble.NoSync)
+}

@@ -1,0 +1,224 @@
+package mvcc
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Cursor iterates over the keys of a span that exist at a revision. It reads the span in parts,
+// one for each segment of the reader's [Summary], and leaves out what the summary makes
+// unnecessary. It also adds what it finds to the summary.
+type Cursor struct {
+	Change       // valid after Next has returned true, until the next call
+	Err    error // why Next or Skip stopped early
+
+	ctx   context.Context
+	r     *Reader
+	it    *pebble.Iterator // opened for the first part
+	space byte
+	main  int64
+	rest  Span // what comes after the current part
+	last  bool // nothing comes after the current part
+	part  Span
+	state partState
+	found tally // of the current part, since its start or since the last segment was recorded
+	steps int   // steps of Pebble's internal iterator before that
+	seen  int   // versions, for checks of ctx
+}
+
+// partState is the progress of a cursor within a part.
+type partState int
+
+const (
+	partDone  partState = iota // the next part must be chosen
+	partNew                    // the iterator has its bounds, but no position
+	partAtKey                  // the iterator is at a key that exists
+)
+
+// Scan returns a cursor before the first key of the span that exists at a main revision. The
+// span must not be a single key, and must not be modified meanwhile. A reader has only one
+// cursor, so Scan ends the previous scan.
+func (r *Reader) Scan(ctx context.Context, s Span, main int64, d Detail) *Cursor {
+	c := &r.cursor
+	*c = Cursor{ctx: ctx, r: r, it: c.it, space: r.spaceFor(d), main: main, rest: s, last: s.Empty()}
+	return c
+}
+
+// Next moves to the next key. It returns false at the end of the span, and after an error.
+func (c *Cursor) Next() bool {
+	for !c.step(false) {
+		if _, ok := c.nextPart(0); !ok {
+			return false
+		}
+	}
+	c.Change, c.Err = c.r.Decode(c.it)
+	return c.Err == nil
+}
+
+// Skip moves past the next n keys, and returns how many there were.
+func (c *Cursor) Skip(n int64) (skipped int64) {
+	for skipped < n {
+		if c.step(true) {
+			skipped++
+			continue
+		}
+		counted, ok := c.nextPart(n - skipped)
+		if skipped += counted; !ok {
+			break
+		}
+	}
+	return skipped
+}
+
+// nextPart chooses the next part to read. It skips up to limit keys that the summary can count.
+// ok is false if there is no part left.
+func (c *Cursor) nextPart(limit int64) (skipped int64, ok bool) {
+	if c.last || c.Err != nil {
+		return 0, false
+	}
+	c.part, ok = c.rest, true
+	if s := c.r.Summary; s != nil {
+		c.part, skipped, ok = s.next(c.rest, c.main, limit)
+	}
+	if !ok {
+		c.last = true
+		return skipped, false
+	}
+	if c.part.Single {
+		c.part.To = append(c.part.From[:len(c.part.From):len(c.part.From)], 0)
+	}
+	c.rest.From = c.part.To
+	c.last = c.part.To == nil || c.rest.Empty()
+	c.r.lower, c.r.upper = c.part.appendBounds(c.space, c.r.lower[:0], c.r.upper[:0])
+	if c.it != nil {
+		c.it.SetBounds(c.r.lower, c.r.upper) // Pebble copies the bounds
+	} else if c.it, c.Err = c.r.DB.NewIter(&pebble.IterOptions{LowerBound: c.r.lower, UpperBound: c.r.upper}); c.Err != nil {
+		return skipped, false
+	}
+	c.state = partNew
+	c.startTally(c.part.From)
+	return skipped, true
+}
+
+// step moves to the next existing key of the current part, and reports whether there is one.
+func (c *Cursor) step(counting bool) bool {
+	switch {
+	case c.state == partDone:
+		return false
+	case c.state == partNew:
+		c.it.First()
+	case c.part.Single:
+		c.state = partDone
+		return false
+	default:
+		c.skipKey()
+	}
+	c.state = partDone
+	for c.it.Valid() {
+		if c.seen++; c.seen%1024 == 0 && c.ctx.Err() != nil {
+			c.Err = fmt.Errorf("scan stopped after %d versions: %w", c.seen, c.ctx.Err())
+			return false
+		}
+		at, ok := revisionOf(c.it.Key())
+		if !ok {
+			c.Err = errNoVersion(c.it.Key())
+			return false
+		}
+		if at.Main > c.main {
+			c.skipNewer()
+			continue
+		}
+		value := c.it.LazyValue()
+		exists := value.Len() > 0
+		c.tallyKey(exists)
+		if exists {
+			c.state = partAtKey
+			return true
+		}
+		c.skipKey()
+	}
+	if c.Err = c.it.Error(); c.Err == nil && c.records() {
+		// A list ends at an arbitrary key, but a count is likely to be repeated.
+		if c.tallyPurged(); counting || c.r.Summary.limits.sparse(&c.found) {
+			c.r.Summary.record(&c.found, c.part.To, c.main)
+		}
+	}
+	return false
+}
+
+// skipNewer skips the versions of the current key that are newer than the cursor's
+// revision. It tries Next before seeking, because during a large range delete each key
+// has only its tombstone to skip.
+func (c *Cursor) skipNewer() {
+	c.r.seek = AppendSuffix(append(c.r.seek[:0], prefixOf(c.it.Key())...), Revision{Main: c.main, Sub: Newest})
+	if c.it.Next() && bytes.Compare(c.it.Key(), c.r.seek) < 0 {
+		c.it.SeekGE(c.r.seek)
+	}
+}
+
+// skipKey skips the remaining versions of the current key. It tries Next before seeking,
+// because most keys have few versions.
+func (c *Cursor) skipKey() {
+	prefix := append(c.r.seek[:0], prefixOf(c.it.Key())...)
+	c.r.seek = prefix
+	if c.it.Next() && len(c.it.Key()) > len(prefix) && bytes.HasPrefix(c.it.Key(), prefix) {
+		c.it.NextPrefix()
+	}
+}
+
+// records reports whether the summary can learn from the current part.
+func (c *Cursor) records() bool { return c.r.Summary != nil && !c.part.Single }
+
+// startTally begins to count keys at from, which must not be modified meanwhile.
+func (c *Cursor) startTally(from []byte) {
+	if c.records() {
+		c.r.listed = c.r.listed[:0]
+		c.found, c.steps = tally{from: from}, c.internalSteps()
+	}
+}
+
+// tallyKey counts the key at the iterator's position. Before that, it records the keys counted
+// so far as a segment if they are many, or if this key ends a run of deleted ones.
+func (c *Cursor) tallyKey(exists bool) {
+	if !c.records() {
+		return
+	}
+	t, limits := &c.found, &c.r.Summary.limits
+	listable := exists && t.count <= int64(limits.Segment/limits.Sparse)
+	if listable {
+		c.tallyPurged()
+	}
+	if t.count+t.deleted >= int64(limits.Segment) || listable && limits.sparse(t) {
+		end := bytes.Clone(c.userKey())
+		c.r.Summary.record(t, end, c.main)
+		c.startTally(end)
+		listable = exists
+	}
+	if !exists {
+		t.deleted++
+		return
+	}
+	if t.count++; listable && len(c.r.listed) < maxBuffers {
+		key := c.userKey()
+		c.r.listed = append(binary.AppendUvarint(c.r.listed, uint64(len(key))), key...)
+		t.keys, t.listed = c.r.listed, t.listed+1
+	}
+}
+
+// tallyPurged counts purged keys as deleted. Until Pebble has merged its tables, its iterator
+// passes them invisibly, in about four steps each.
+func (c *Cursor) tallyPurged() {
+	c.found.deleted = max(c.found.deleted, int64(c.internalSteps()-c.steps)/4-c.found.count)
+}
+
+func (c *Cursor) internalSteps() int { return c.it.Stats().ForwardStepCount[pebble.InternalIterCall] }
+
+// userKey returns the user key at the iterator's position. It is valid until the cursor moves.
+func (c *Cursor) userKey() (key []byte) {
+	key, c.r.user, _, _ = SplitVersion(c.it.Key(), c.r.user)
+	return key
+}

@@ -1,0 +1,76 @@
+package kv
+
+import (
+	"bytes"
+	"context"
+	"sync"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// pageCounts remembers how many keys remain of lists that clients read in pages, at a fixed
+// revision. Each page must state that number. The summary of the database can't provide it for
+// ranges in which keys were created or deleted since that revision, and counting these again
+// for each page would take quadratic time.
+type pageCounts struct {
+	mu    sync.Mutex
+	lists [256]pageCount
+	next  int // the element to replace next
+}
+
+// pageCount is the number of keys in a span at a revision.
+type pageCount struct {
+	rev   int64
+	span  mvcc.Span
+	count int64
+}
+
+// maxPageCountKeys bounds the bytes of the two keys in a pageCount.
+const maxPageCountKeys = 8 << 10
+
+// find returns the position of the count that is closest before s in the same list, or -1.
+func (p *pageCounts) find(s mvcc.Span, rev int64) int {
+	best := -1
+	for i := range p.lists {
+		l := &p.lists[i]
+		if l.rev == rev && bytes.Equal(l.span.To, s.To) && bytes.Compare(l.span.From, s.From) <= 0 &&
+			(best < 0 || bytes.Compare(l.span.From, p.lists[best].span.From) > 0) {
+			best = i
+		}
+	}
+	return best
+}
+
+// countPage returns the number of keys in s at revision rev. It also remembers the count for
+// the next page, which starts at or just after the key last. That key follows n others in s.
+func (v *view) countPage(ctx context.Context, s mvcc.Span, rev int64, last []byte, n int64) (int64, error) {
+	p := &v.handle.pages
+	var known pageCount
+	p.mu.Lock()
+	at := p.find(s, rev)
+	if at >= 0 {
+		known = p.lists[at]
+	}
+	p.mu.Unlock()
+
+	unknown := s
+	if at >= 0 {
+		unknown = mvcc.Span{From: known.span.From, To: s.From}
+	}
+	count, err := v.count(ctx, unknown, rev)
+	if at >= 0 {
+		count = known.count - count
+	}
+	if err != nil || len(last)+len(s.To) > maxPageCountKeys {
+		return count, err
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	// A count that lies further back may belong to a slower client of the same list.
+	if at < 0 || known.count-count > 1 {
+		at, p.next = p.next, (p.next+1)%len(p.lists)
+	}
+	p.lists[at] = pageCount{rev: rev, span: mvcc.Span{From: bytes.Clone(last), To: bytes.Clone(s.To)}, count: count - n}
+	return count, nil
+}
