@@ -370,3 +370,31 @@ func TestStopGivesTheVoteAway(t *testing.T) {
 		})
 	}
 }
+
+// A voter that stops must not give its vote to a standby that failed less than an election
+// timeout ago. It would return without a vote, and a rolling restart would cost the quorum.
+func TestStopKeepsTheVoteIfTheStandbyHasJustFailed(t *testing.T) {
+	for _, leads := range []bool{true, false} {
+		t.Run(fmt.Sprint("leader=", leads), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				ctx := t.Context()
+				c := startCluster(t, mustertest.Options{})
+				first := c.Leader(ctx).Name
+				if !leads {
+					first = follower(ctx, c).Name
+				}
+				c.Join(ctx, "n4")
+				time.Sleep(10 * time.Second) // n4 becomes a standby
+				c.Isolate("n4")
+				c.Stop(within(t, 10*time.Second), first)
+				c.Start(first)
+				c.Ready(ctx, first)
+				if got := voters(c.Leader(ctx)); !slices.Contains(got, first) {
+					t.Fatalf("voters after %s has returned: %v", first, got)
+				}
+				c.Stop(within(t, 10*time.Second), c.Others(first, "n4")[0])
+				propose(t, c.Leader(ctx), "after")
+			})
+		})
+	}
+}

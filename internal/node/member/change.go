@@ -24,6 +24,8 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) {
 		reply(m.TransferLeadership(c.Steps[0].Member.ID))
 	case leader == m.cfg.Self.NodeID && len(c.Steps) == 1 && c.Steps[0].Op == wire.OpRemove:
 		m.probeBeforeRemoval(c.Steps[0].Member.ID, func() { m.change(c, reply) })
+	case leader == m.cfg.Self.NodeID && standsDown(c) != 0:
+		m.probeAndStandDown(c, reply)
 	case leader == m.cfg.Self.NodeID:
 		m.change(c, reply)
 	case leader == 0 || c.Forwarded:
@@ -51,24 +53,64 @@ func (m *Member) change(c wire.Change, reply func(wire.ChangeReply)) {
 // A removal that relied on its vote would leave the cluster without a quorum.
 func (m *Member) probeBeforeRemoval(id cluster.NodeID, done func()) {
 	gone, _ := m.view.Membership.Known(id)
-	pending := 0
+	m.probeMembers(func(o cluster.MemberStatus) bool {
+		return gone.Role == cluster.Voter && o.Active && o.ID != gone.ID
+	}, func(bool) { done() })
+}
+
+// standsDown returns the voter that gives its vote to a learner in c because it stops, or 0.
+// A follower lets the leader choose the learner. A former leader has chosen it already; see
+// [Member.StandDown].
+func standsDown(c wire.Change) cluster.NodeID {
+	switch s := c.Steps; {
+	case len(s) == 1 && s[0].Op == wire.OpStandDown:
+		return s[0].Member.ID
+	case len(s) == 2 && s[0].Op == wire.OpPromote && s[1].Op == wire.OpDemote:
+		return s[1].Member.ID
+	}
+	return 0
+}
+
+// probeAndStandDown makes the change c, for which standsDown returns a voter, after it has
+// checked which learners respond now. If a learner that has just failed got the vote, the voter
+// would return without one, and the next step of a rolling restart would cost the quorum.
+func (m *Member) probeAndStandDown(c wire.Change, reply func(wire.ChangeReply)) {
+	chosen := c.Steps[0].Op == wire.OpPromote
+	m.probeMembers(func(o cluster.MemberStatus) bool {
+		if chosen {
+			return o.ID == c.Steps[0].Member.ID // a new leader may not know yet that it is active
+		}
+		return o.Role == cluster.Learner && o.Active
+	}, func(allRespond bool) {
+		if !allRespond { // let the planner choose among the others
+			c.Steps = []wire.Step{{Op: wire.OpStandDown, Member: cluster.Member{ID: standsDown(c)}}}
+		}
+		m.change(c, reply)
+	})
+}
+
+// probeMembers sends a request to each other member for which selected returns true, and then
+// calls done. A member that doesn't respond counts as silent from then on.
+func (m *Member) probeMembers(selected func(cluster.MemberStatus) bool, done func(allRespond bool)) {
+	pending, allRespond := 0, true
 	for _, o := range m.rep.Status().Members {
-		if gone.Role != cluster.Voter || !o.Active || o.ID == gone.ID || o.ID == m.cfg.Self.NodeID {
+		if o.ID == m.cfg.Self.NodeID || !selected(o) {
 			continue
 		}
 		pending++
 		probe := wire.Request{Probe: &wire.Probe{}}
 		m.call(m.view.Addr(o.Member), o.ID, probe, CallTimeout/2, func(_ wire.Response, _ wire.Hello, err error) {
 			if err != nil {
+				allRespond = false
 				m.rep.Unreachable(o.ID)
 			}
 			if pending--; pending == 0 {
-				done()
+				done(allRespond)
 			}
 		})
 	}
 	if pending == 0 {
-		done()
+		done(true)
 	}
 }
 
