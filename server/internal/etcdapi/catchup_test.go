@@ -7,6 +7,8 @@ import (
 	"io"
 	"net/http"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -196,5 +198,38 @@ func TestStoodStill(t *testing.T) {
 		if _, err := pb.NewMaintenanceClient(r.conn(t)).Status(testContext(t), &pb.StatusRequest{}); err != nil {
 			t.Errorf("status: %v", err)
 		}
+	}
+}
+
+// Without a leader, a restarted member serves when it has applied the committed part of its log.
+// It waits only briefly for the rest.
+func TestRequestsWaitForTheReplay(t *testing.T) {
+	const replay = 200 * time.Millisecond
+	for _, tt := range []struct {
+		committed, last, replayed uint64
+		wait                      time.Duration
+		err                       error
+	}{
+		{committed: 1, last: 1, replayed: 1},
+		{committed: 9, last: 9, replayed: 9, wait: replay},
+		{committed: 8, last: 9, replayed: 9, wait: replay},
+		{committed: 8, last: 9, replayed: 8, wait: leaderWait},
+		{committed: 9, last: 9, replayed: 8, wait: 7 * time.Second, err: context.DeadlineExceeded},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			node := &fakeNode{status: cluster.Status{
+				ClusterID: cluster.ClusterID{7: 9}, Applied: 1, Committed: tt.committed, Last: tt.last,
+			}}
+			s, start := New(Config{Node: node}), time.Now()
+			defer time.AfterFunc(replay, func() {
+				node.statusMu.Lock()
+				defer node.statusMu.Unlock()
+				node.status.Applied = tt.replayed
+			}).Stop()
+			err := s.catchUp(t.Context(), sinceJoin)
+			if took := time.Since(start); !errors.Is(err, tt.err) || took < tt.wait || took > tt.wait+replayPoll {
+				t.Errorf("%+v: got error %v after %v", tt, err, took)
+			}
+		})
 	}
 }

@@ -87,6 +87,7 @@ func (n *fakeNode) ReadIndex(ctx context.Context) (uint64, error) {
 func (n *fakeNode) Glance() cluster.Glance {
 	s := n.Status()
 	g := cluster.Glance{ClusterID: s.ClusterID, Self: s.Self.ID, Alias: s.Self.Alias, Leader: s.Leader, Term: s.Term}
+	g.Committed, g.Applied = s.Committed, s.Applied
 	if n.lost.Load() {
 		g.Leader = 0
 	}

@@ -130,14 +130,14 @@ type Config struct {
 type Server struct {
 	cfg Config
 
-	secret       string // identifies requests that the process sends to itself; see OnBehalf
-	startedEmpty bool   // the node had no state of a cluster when the Server was created
-	caughtUp     atomic.Bool
-	authEnabled  chan struct{} // closed by EnableAuth
-	passwords    *budget.Slots
-	ledStreams   ledStreams
-	ledRenewals  ledStreams                    // the keep-alive streams; see knowsLeader
-	lastEvents   atomic.Pointer[encodedEvents] // sent last on any watch stream
+	secret      string // identifies requests that the process sends to itself; see OnBehalf
+	start       startState
+	caughtUp    atomic.Bool
+	authEnabled chan struct{} // closed by EnableAuth
+	passwords   *budget.Slots
+	ledStreams  ledStreams
+	ledRenewals ledStreams                    // the keep-alive streams; see knowsLeader
+	lastEvents  atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	snapshots       chan struct{} // has one element for each snapshot that is being sent
 	snapshotLimit   *rate.Limiter
@@ -160,7 +160,7 @@ func New(cfg Config) *Server {
 		cfg.Budget = budget.New(budget.DefaultLimit, slog.New(slog.DiscardHandler))
 	}
 	return &Server{
-		cfg: cfg, secret: rand.Text(), startedEmpty: isEmpty(cfg.Node.Status()),
+		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
 		passwords: newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
