@@ -34,9 +34,9 @@ type SummaryLimits struct {
 }
 
 // DefaultSummaryLimits returns the limits for production. Segments keep their size up to
-// about ten million keys. A seek to a listed key costs as much as passing 16 deleted keys.
+// about five million keys. A seek to a listed key costs as much as passing 16 deleted keys.
 func DefaultSummaryLimits() SummaryLimits {
-	return SummaryLimits{Bytes: 2 << 20, Segment: 512, Least: 32, Listed: 64, Sparse: 16}
+	return SummaryLimits{Bytes: 2 << 20, Segment: 256, Least: 32, Listed: 64, Sparse: 16}
 }
 
 // segment is a range of keys. Its byte slices are immutable.
