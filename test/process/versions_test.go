@@ -166,6 +166,7 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 				t.Fatalf("step %d: %s has %q of what was written through %s", step, ms[(i+1)%len(ms)].name, got, ms[i].name)
 			}
 		}
+		changeLargeValues(t, clients, step)
 		eventually(t, "writes go on", func() bool { return w.acked.Load() > at+5 })
 	}
 	w.end()
@@ -182,6 +183,30 @@ func rollingUpgrade(t *testing.T, release testproc.Release) {
 	for _, m := range ms {
 		if line, ok := firstDifference(strings.Split(content(t, m), "\n"), want); ok {
 			t.Errorf("%s and %s differ: %s", m.name, old.name, line)
+		}
+	}
+}
+
+// changeLargeValues writes, deletes and compacts keys whose values are large enough for the
+// store's index, which earlier releases don't maintain. All members must list the same keys.
+func changeLargeValues(t *testing.T, clients []*clientv3.Client, step int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	large := strings.Repeat("x", 2000)
+	put(t, clients[0], fmt.Sprint("large/", step), large)
+	put(t, clients[0], "large/same", large)
+	deleted, err := clients[0].Delete(ctx, fmt.Sprint("large/", step-1))
+	if err == nil {
+		_, err = clients[0].Compact(ctx, deleted.Header.Revision)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, c := range clients {
+		list, err := c.Get(ctx, "large/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+		if err != nil || list.Count != 2 || string(list.Kvs[0].Key) != fmt.Sprint("large/", step) || list.Kvs[1].Version <= int64(step) {
+			t.Fatalf("step %d: member %d lists %v, %v", step, i+1, list, err)
 		}
 	}
 }
