@@ -30,7 +30,8 @@ type Budget struct {
 	mu                     sync.Mutex // also guards accounts and reservations
 	large, medium, watches share
 	held                   map[*Reservation]struct{}
-	checking               bool // check is scheduled
+	unmeasured             int64 // see StartUnmeasured
+	checking               bool  // check is scheduled
 	totals                 Totals
 	waitsLog, stallsLog    rateLimit
 }
@@ -57,6 +58,29 @@ func (b *Budget) Limit() int64 { return b.limit }
 
 // Close ends all waits with [ErrClosed], now and later. It may be called more than once.
 func (b *Budget) Close() { b.close() }
+
+// StartUnmeasured reports whether a request may run without finding out the size of its
+// response, which is at most n bytes and usually small. That is so while the unused part of the
+// budget covers the worst case of all such requests. They make no other request wait.
+//
+// If the result is true, the caller must charge a response that turns out to be large, and then
+// call [Budget.EndUnmeasured].
+func (b *Budget) StartUnmeasured(n int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.large.used+b.medium.used+b.watches.used+b.unmeasured+n > b.limit {
+		return false
+	}
+	b.unmeasured += n
+	return true
+}
+
+// EndUnmeasured ends calls of [Budget.StartUnmeasured] for n bytes in all.
+func (b *Budget) EndUnmeasured(n int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.unmeasured -= n
+}
 
 // Kind says how a request uses memory.
 type Kind int

@@ -188,6 +188,18 @@ func TestOptionalReservationsLeaveRoom(t *testing.T) {
 	})
 }
 
+func TestUnmeasuredRequestsFitIntoTheUnusedPart(t *testing.T) {
+	run(t, func(t *testing.T, r *rig) {
+		r.alone(20 * mib)
+		if !r.StartUnmeasured(44*mib) || r.StartUnmeasured(1) || r.alone(20*mib).waits() {
+			t.Error("they must fill exactly the unused part, and delay nobody")
+		}
+		if r.EndUnmeasured(44 * mib); !r.StartUnmeasured(24 * mib) {
+			t.Error("requests that have ended still count")
+		}
+	})
+}
+
 func TestClientMustReadWhileOthersWait(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -106,13 +106,8 @@ func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRes
 	}
 	var resp *pb.RangeResponse
 	err := s.read(ctx, r.Serializable, mayReadRange(r), func(*kv.Auth) (err error) {
-		if resp, err = s.tryKeysOnly(ctx, r); resp != nil || err != nil {
-			return err
-		}
-		return s.fit(ctx, r.GetKey(), r.GetRangeEnd(), func(allowed int64) (_ int64, err error) {
-			resp, err = s.cfg.Store.RangeWithin(ctx, r, allowed)
-			return neededBy(err)
-		})
+		resp, err = s.readRange(ctx, r)
+		return err
 	})
 	if err != nil {
 		return nil, err

@@ -160,37 +160,3 @@ func (s *Server) measure(ctx context.Context, r *pb.RangeRequest) (int64, error)
 	_, err := s.cfg.Store.RangeWithin(ctx, r, measureOnly)
 	return neededBy(err)
 }
-
-// tryKeysOnly reads a list without values in memory that the budget can spare. Measuring such a
-// list first would take as long as reading it. It returns nil and no error for other requests,
-// and if that memory is lacking or too little.
-func (s *Server) tryKeysOnly(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	const structBytes, usualKeyBytes = 128, 128
-	if !r.GetKeysOnly() || r.GetCountOnly() || len(r.GetRangeEnd()) == 0 {
-		return nil, nil
-	}
-	guess := s.cfg.Budget.Limit() / 16 * 3 // the budget can spare this for two requests
-	if limit := r.GetLimit(); limit > 0 && limit < guess/(structBytes+usualKeyBytes) {
-		guess = limit * (structBytes + usualKeyBytes)
-	}
-	if guess <= budget.Small {
-		return nil, nil
-	}
-	held := s.Account(ctx, budget.Unary, r.GetKey(), r.GetRangeEnd()).TryReserve(guess)
-	if held == nil {
-		return nil, nil
-	}
-	resp, err := s.cfg.Store.RangeWithin(ctx, r, guess)
-	var used int64
-	for _, kv := range resp.GetKvs() {
-		used += int64(structBytes + len(kv.Key))
-	}
-	if used <= budget.Small {
-		held.Release()
-		_, err = neededBy(err)
-		return resp, err
-	}
-	held.Resize(used)
-	holdUntilSent(ctx, held)
-	return resp, nil
-}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -165,8 +166,8 @@ func TestOnlyLargeResponsesWaitForMemory(t *testing.T) {
 	}
 }
 
-// TestListsOfKeysAreComplete: they fit into the memory that is guessed for them, or don't.
-func TestListsOfKeysAreComplete(t *testing.T) {
+// TestListsAreComplete: they fit into the memory that is guessed for them, or don't.
+func TestListsAreComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, c, free := newMemoryRig(t)
 		free()
@@ -176,15 +177,37 @@ func TestListsOfKeysAreComplete(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for _, limit := range []int64{0, 1, 150, 10_000} {
-			resp, err := c.Get(t.Context(), "p", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(limit))
+		for i, limit := range slices.Repeat([]int64{0, 1, 40, 150, 10_000}, 2) {
+			list := &pb.RangeRequest{Key: []byte("p"), RangeEnd: []byte("q"), Limit: limit, KeysOnly: i%2 == 0}
+			resp, err := pb.NewKVClient(c.ActiveConnection()).Range(t.Context(), list)
 			if err != nil || int64(len(resp.Kvs)) != min(cmp.Or(limit, keys), keys) {
-				t.Fatalf("limit %d: %d keys, %v", limit, len((*pb.RangeResponse)(resp).GetKvs()), err)
+				t.Fatalf("limit %d: %d keys, %v", limit, len(resp.GetKvs()), err)
 			}
 			if synctest.Wait(); r.api.cfg.Budget.Stats().Used != 0 {
 				t.Errorf("limit %d: memory stays reserved", limit)
 			}
 		}
+	})
+}
+
+// TestUnreadWritesFillTheBudget: the responses of writes that were not measured count too.
+func TestUnreadWritesFillTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _, free := newMemoryRig(t)
+		free()
+		conn, put := r.conn(t, grpc.WithStaticStreamWindowSize(64<<10)), &pb.PutRequest{Key: []byte("k0"), Value: make([]byte, 3*memoryValue), PrevKv: true}
+		for range 40 {
+			s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, pb.KV_Put_FullMethodName)
+			if err != nil || s.SendMsg(put) != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		if st := r.api.cfg.Budget.Stats(); st.Requests == 0 || st.Used > st.Limit {
+			t.Errorf("got %+v", st)
+		}
+		r.api.EndStreams() // no write may reach the store while it is closed
+		synctest.Wait()
 	})
 }
 

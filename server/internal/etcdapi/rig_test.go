@@ -186,9 +186,10 @@ func (r *rig) client(t testing.TB) *clientv3.Client {
 }
 
 // conn returns a gRPC connection, which never repeats requests.
-func (r *rig) conn(t testing.TB) *grpc.ClientConn {
+func (r *rig) conn(t testing.TB, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	c, err := grpc.NewClient("passthrough:///rig", grpc.WithContextDialer(r.dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	options = append(options, grpc.WithContextDialer(r.dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	c, err := grpc.NewClient("passthrough:///rig", options...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -139,6 +139,8 @@ type Server struct {
 	ledRenewals ledStreams                    // the keep-alive streams; see knowsLeader
 	lastEvents  atomic.Pointer[encodedEvents] // sent last on any watch stream
 
+	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
+
 	snapshots       chan struct{} // has one element for each snapshot that is being sent
 	snapshotLimit   *rate.Limiter
 	snapshotTimeout time.Duration

@@ -22,7 +22,17 @@ func writeWithValues[Resp response, Req any](
 	if err != nil {
 		return resp, s.toGRPC(err)
 	}
-	e := estimate{measure: func(r *pb.RangeRequest) int64 { return s.measureFor(ctx, c, r) }}
+	// Most such writes return at most one key, as a compare-and-swap does. Looking it up would
+	// cost them a tenth more CPU time.
+	var unmeasured int64
+	defer func() { s.cfg.Budget.EndUnmeasured(unmeasured) }()
+	e := estimate{measure: func(r *pb.RangeRequest) int64 {
+		if oneKey := int64(s.cfg.MaxRequestBytes); len(r.GetRangeEnd()) == 0 && s.cfg.Budget.StartUnmeasured(oneKey) {
+			unmeasured += oneKey
+			return 0
+		}
+		return s.measureFor(ctx, c, r)
+	}}
 	var held *budget.Reservation
 	if n := size(&e, r); n > budget.Small {
 		if held, err = s.Account(ctx, budget.Unary, e.key, e.end).Reserve(ctx, n); err != nil {
@@ -35,7 +45,7 @@ func writeWithValues[Resp response, Req any](
 	switch n := int64(proto.Size(resp)); {
 	case err != nil || n <= budget.Small:
 		held.Release()
-	case held == nil: // the keys have grown since the estimate
+	case held == nil: // the keys were not measured, or have grown since
 		holdUntilSent(ctx, s.Account(ctx, budget.Unary, e.key, e.end).Charge(n))
 	default:
 		held.GrowTo(n)
