@@ -215,8 +215,9 @@ func TestLeaseOfALeaderThatSeemsCrashed(t *testing.T) {
 func TestSoleVoterLeadsAtOnce(t *testing.T) {
 	s := newScene(t, 1, 1).formed()
 	sole := s.nodes[0]
-	s.join()
+	learner := s.join()
 	s.until("a learner has joined", func() bool { return len(s.checker.latest.Members) == 2 && s.settled() == "" })
+	s.remove(learner.inc.NodeID(), learner.host) // after the snapshot that the learner got
 	s.write(sole)
 	sole.kill()
 	sole.start()
