@@ -138,6 +138,7 @@ func (w *purgeWindow) delete() (err error) {
 		}
 	}()
 	w.started = time.Now()
+	maps.DeleteFunc(w.keys, func(_ string, k *purgeKey) bool { return k.created && k.newest == k.first }) // nothing to delete
 	for _, user := range slices.Sorted(maps.Keys(w.keys)) {
 		if err := w.removeVersions(it, []byte(user), w.keys[user]); err != nil {
 			return fmt.Errorf("key %q: %w", user, err)
