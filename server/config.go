@@ -144,8 +144,11 @@ type Limits struct {
 	RequestBytes int
 	// ResponseBytes is the memory that responses above 32 KiB may use together until they are
 	// sent. Further requests for such responses wait. A response that is larger by itself is
-	// sent too. Default: a quarter of GOMEMLIMIT, or 256 MiB if that is not set.
+	// sent alone. Default: a quarter of GOMEMLIMIT, or 256 MiB if that is not set.
 	ResponseBytes int64
+	// MaxResponseBytes is the memory that one response may need. A request for a larger one is
+	// refused. With 0 or less there is no maximum.
+	MaxResponseBytes int64
 	// QuotaBytes is the maximum size of this member's store. When it is reached, the
 	// alarm NOSPACE is raised, and no member accepts puts until the alarm is cleared.
 	// With 0 or less there is no quota, and the member accepts no writes while its disk

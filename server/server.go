@@ -184,6 +184,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 	monitor.Log = s.log
 	s.node = instrumentedNode{node, store, cb.metrics, monitor, s.whyRequestsWait}
 	s.budget = budget.New(cfg.Limits.responseBytes(), s.log)
+	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
 	s.background, s.endBackground = context.WithCancel(context.Background())
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log, CompareMembers: monitor.CompareNow}

@@ -3,6 +3,7 @@ package budget
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -19,9 +20,16 @@ const (
 // ErrClosed is returned to a request that would have to wait for a closed budget.
 var ErrClosed = errors.New("the member is stopping")
 
+// ErrTooLarge is returned for a response that needs more than [Budget.MaxResponse] bytes.
+var ErrTooLarge = errors.New("the response is too large for this member's memory")
+
 // Budget is the memory that responses may use together. Its methods, and those of its
 // accounts and reservations, are safe for concurrent use.
 type Budget struct {
+	// MaxResponse is the most that a unary request may reserve, or 0 for no maximum. It must be
+	// set before the first use.
+	MaxResponse int64
+
 	limit  int64
 	log    *slog.Logger
 	closed chan struct{}
@@ -132,10 +140,13 @@ func (a *Account) shareFor(n int64) *share {
 	}
 }
 
-// Reserve waits until n bytes are reserved. The errors are [ErrClosed] and that of ctx.
+// Reserve waits until n bytes are reserved. The errors are [ErrClosed], [ErrTooLarge] and that of ctx.
 // All other reservations of the account must be released or being sent. Reserve first waits
 // until those are sent, so a client that does not read gets no more memory.
 func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
+	if most := a.budget.MaxResponse; most > 0 && n > most && a.request.Kind == Unary {
+		return nil, fmt.Errorf("%w: it needs %d bytes, and --max-response-bytes is %d", ErrTooLarge, n, most)
+	}
 	if idle := a.whenIdle(); idle != nil {
 		if err := a.budget.wait(ctx, idle); err != nil {
 			return nil, err
@@ -231,6 +242,9 @@ func Fit(ctx context.Context, open func() *Account, build func(allowed int64) (n
 	// The result may grow during the wait. Each new wait is for twice as much, so that a
 	// result that keeps growing is not put back into the queue for ever.
 	for allowed := needed + needed/16; ; allowed = max(needed+needed/16, 2*allowed) {
+		if most := a.budget.MaxResponse; most > 0 {
+			allowed = max(needed, min(allowed, most))
+		}
 		r, err := a.Reserve(ctx, allowed)
 		if err != nil {
 			return nil, err

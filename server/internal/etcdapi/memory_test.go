@@ -17,6 +17,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/server/internal/budget"
@@ -298,4 +300,30 @@ func TestPrefixIsTheSameForAllPages(t *testing.T) {
 			t.Errorf("%q: got %q", c, got)
 		}
 	}
+}
+
+// A response that the member's memory can't hold would end the process.
+func TestTooLargeResponseIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, c, free := newMemoryRig(t)
+		free()
+		const keys = 32 // more than one part of a stream
+		r.api.cfg.Budget.MaxResponse = keys * memoryValue
+		for i := memoryKeys; i < keys; i++ {
+			if _, err := c.Put(t.Context(), fmt.Sprint("k", i), string(make([]byte, memoryValue))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, name := range []string{"range", "read-only transaction", "writing transaction", "delete", "sorted stream"} {
+			if _, err := keyRequests[name](t.Context(), c, "k"); status.Code(err) != codes.ResourceExhausted {
+				t.Errorf("%s: got %v, want a refusal", name, err)
+			}
+		}
+		if n, err := keyRequests["stream"](t.Context(), c, "k"); n != keys || err != nil {
+			t.Errorf("a stream in the order of keys returned %d keys and %v", n, err)
+		}
+		if page, err := c.Get(t.Context(), "k", clientv3.WithPrefix(), clientv3.WithLimit(keys-1)); err != nil || !page.More {
+			t.Errorf("a page just below the maximum: %v", err)
+		}
+	})
 }

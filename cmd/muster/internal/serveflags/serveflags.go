@@ -192,6 +192,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	set.StringVar(&f.server.SnapshotTempDir, "snapshot-temp-dir", "", "directory in which snapshots for clients are prepared; needs up to three times the size of the data (default: inside the data directory)")
 	set.Int64Var(&f.server.CacheBytes, "cache-bytes", memory.CgroupLimit().CacheBytes(128<<20), "how many bytes of the store to cache in memory; the default is at most an eighth of the container's or service's memory limit")
 	set.Int64Var(&l.ResponseBytes, "response-memory-bytes", memory.ProcessLimit().ResponseBytes(), "how many bytes large responses may use together until they are sent; further requests for large responses wait; the default is a quarter of the memory limit or of GOMEMLIMIT, if there is one")
+	set.Int64Var(&l.MaxResponseBytes, "max-response-bytes", int64(memory.CgroupLimit())/2, "refuse a request whose response needs more memory than this; 0 refuses none; the default is half of the container's or service's memory limit, if there is one")
 }
 
 func (f *Flags) registerTiming(set *pflag.FlagSet) {
