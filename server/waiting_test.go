@@ -29,7 +29,7 @@ import (
 )
 
 // The number and size of the values under the keys "l0" and so on. Each exceeds the budget.
-const listKeys, listValue = 3, 1 << 20
+const listKeys, listValue = 2, 400 << 10
 
 // memoryRig is a server with little memory for responses. It must run in a synctest bubble.
 type memoryRig struct {
@@ -43,7 +43,7 @@ func newMemoryRig(t *testing.T) *memoryRig {
 	t.Helper()
 	port := bufconn.Listen(64 << 10)
 	r := &memoryRig{t: t, port: port, rig: newRigAt(t, port, func(c *Config) {
-		c.Limits.ResponseBytes, c.Node.Logger = 1<<20, slog.New(slog.NewTextHandler(t.Output(), nil))
+		c.Limits.ResponseBytes, c.Node.Logger = 256<<10, slog.New(slog.NewTextHandler(t.Output(), nil))
 	})}
 	r.keys = pb.NewKVClient(r.grpcConn(reader{}))
 	for i := range listKeys {
@@ -164,8 +164,10 @@ var largeRequests = map[string]func(*memoryRig, reader) error{
 	},
 	"RangeStream": func(r *memoryRig, how reader) error {
 		s, err := pb.NewKVClient(r.grpcConn(how)).RangeStream(r.t.Context(), listRequest)
-		for i := 0; i < listKeys && err == nil; i++ {
-			_, err = s.Recv()
+		for n := 0; n < listKeys && err == nil; {
+			var part *pb.RangeStreamResponse
+			part, err = s.Recv()
+			n += len(part.GetRangeResponse().GetKvs())
 		}
 		return err
 	},
