@@ -124,8 +124,8 @@ func (a *applier) writeBatch(st *state) (size int, err error) {
 	b := a.DB.NewBatchWithSize(size)
 	defer closeQuietly(b)
 	d := a.database
-	d.index.lock()
-	defer d.index.unlock()
+	d.lockWrites()
+	defer d.unlockWrites()
 	if d.index.noteChanges(changes) && d.purger != nil {
 		d.purger.notify()
 	}

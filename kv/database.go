@@ -23,9 +23,26 @@ type database struct {
 	index     index
 	summary   *mvcc.Summary // set before the database becomes the current one; nil if it never does
 	pages     pageCounts
+	writing   chan struct{} // see lockWrites
 	readers   sync.WaitGroup
 	epoch     *epoch  // contains new readers; guarded by Store.mu
 	purger    *purger // set before the database becomes the current one; nil if it never does
+}
+
+// lockWrites must be called before a batch is applied or a flush is started, while the database
+// is in use. It keeps the phase of the index the same while the applier encodes and applies a
+// batch.
+//
+// The lock is a channel for the sake of tests with package synctest. Its holder may wait for the
+// disk, and a goroutine that waits for a mutex meanwhile, also for Pebble's, would stop the clock.
+func (d *database) lockWrites()   { d.writing <- struct{}{} }
+func (d *database) unlockWrites() { <-d.writing }
+
+// apply applies a batch of background work.
+func (d *database) apply(b *pebble.Batch) error {
+	d.lockWrites()
+	defer d.unlockWrites()
+	return d.db.Apply(b, pebble.NoSync)
 }
 
 // dbHandle keeps a database open for a reader.
@@ -36,7 +53,7 @@ type dbHandle struct {
 
 // openDatabase opens the database in the subdirectory name.
 func (s *Store) openDatabase(name string) (*database, error) {
-	d := &database{name: name, index: index{locked: make(chan struct{}, 1)}}
+	d := &database{name: name, writing: make(chan struct{}, 1)}
 	d.epoch = &epoch{of: d}
 	if err := s.verifyBeforeOpen(s.path(name)); err != nil {
 		return nil, err
@@ -134,7 +151,9 @@ func (s *Store) flush(d *database) error {
 	if err := s.failure(); err != nil {
 		return err
 	}
+	d.lockWrites()
 	done, err := d.db.AsyncFlush()
+	d.unlockWrites()
 	if err != nil {
 		return fmt.Errorf("flush database %s: %w", d.name, err)
 	}

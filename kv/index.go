@@ -21,15 +21,8 @@ import (
 // snapshots. To detect their writes, each batch also stores a copy of the state record beside
 // the index. If the two differ when the database is opened, the index is built again.
 type index struct {
-	phase atomic.Int32
-
-	// locked has a value while phase is changed, and while the applier writes a batch. It is no
-	// mutex because the holder may wait for the disk, which would stop the clock of synctest.
-	locked chan struct{}
+	phase atomic.Int32 // changed only with database.lockWrites
 }
-
-func (x *index) lock()   { x.locked <- struct{}{} }
-func (x *index) unlock() { <-x.locked }
 
 // These are the phases of an index. Only indexUnneeded and indexComplete are stored: after a
 // crash in another phase, the work starts again.
@@ -80,7 +73,7 @@ func (x *index) load(db pebble.Reader) error {
 }
 
 // setState adds the encoded state record of the store to a batch, with the copy that marks the
-// index as up to date. The index must stay locked until the batch is applied.
+// index as up to date. Writes must stay locked until the batch is applied.
 func (x *index) setState(b *pebble.Batch, state []byte) error {
 	if err := b.Set(stateKey, state, nil); err != nil {
 		return err
@@ -97,7 +90,7 @@ func (x *index) setState(b *pebble.Batch, state []byte) error {
 }
 
 // noteChanges reports whether the changes that are about to be written make the index needed.
-// The index must be locked.
+// Writes must be locked.
 func (x *index) noteChanges(changes []mvcc.Change) (needed bool) {
 	if phase := x.phase.Load(); phase != indexUnneeded && phase != indexUnknown {
 		return false

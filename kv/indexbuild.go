@@ -93,7 +93,7 @@ func (b *indexBuilder) build() error {
 	defer closeQuietly(batch)
 	done, err := b.visit(func(c *mvcc.Change) { b.writer.WriteIndexEntry(batch, c) })
 	if err == nil {
-		err = d.db.Apply(batch, pebble.NoSync)
+		err = d.apply(batch)
 	}
 	if err != nil || !done {
 		return err
@@ -125,8 +125,8 @@ func (b *indexBuilder) advance(next int32) error {
 			return err
 		}
 	}
-	d.index.lock()
-	defer d.index.unlock()
+	d.lockWrites()
+	defer d.unlockWrites()
 	state, _, err := readUnversioned(d.db, stateKey)
 	if err != nil || !d.index.phase.CompareAndSwap(b.phase, next) {
 		return err

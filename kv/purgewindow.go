@@ -247,7 +247,7 @@ func (w *purgeWindow) flush() error {
 	if err := w.p.s.failure(); err != nil {
 		return errPurgeStopped
 	}
-	if err := w.p.database.db.Apply(w.batch, pebble.NoSync); err != nil {
+	if err := w.p.database.apply(w.batch); err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
 	closeQuietly(w.batch)
