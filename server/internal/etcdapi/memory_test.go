@@ -325,5 +325,9 @@ func TestTooLargeResponseIsRefused(t *testing.T) {
 		if page, err := c.Get(t.Context(), "k", clientv3.WithPrefix(), clientv3.WithLimit(keys-1)); err != nil || !page.More {
 			t.Errorf("a page just below the maximum: %v", err)
 		}
+		r.api.cfg.Budget.MaxResponse = budget.Small
+		if guess := r.api.guessBytes(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), KeysOnly: true}); guess > budget.Small {
+			t.Errorf("a list would be read in %d bytes of spare memory, which is above the maximum", guess)
+		}
 	})
 }

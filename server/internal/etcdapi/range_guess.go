@@ -38,6 +38,9 @@ func (s *Server) readRange(ctx context.Context, r *pb.RangeRequest) (resp *pb.Ra
 // guessBytes returns memory that is probably enough for the response to r, or 0.
 func (s *Server) guessBytes(r *pb.RangeRequest) int64 {
 	most, limit := s.cfg.Budget.Limit()/16*3, r.GetLimit() // the budget can spare this twice
+	if maxResponse := s.cfg.Budget.MaxResponse; maxResponse > 0 {
+		most = min(most, maxResponse)
+	}
 	perKey := int64(keyStructBytes + usualKeyBytes)
 	if !r.GetKeysOnly() {
 		perKey = 1 + s.pageBytesPerKey.Load()*3/2
