@@ -242,7 +242,11 @@ func TestDamageIsNotSent(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := startStores(t, 3, 1, -1)
 		leader := c.Leader(t.Context()).Name
-		c.flip(leader, liveTables)
+		// Otherwise the store might merge the table from its cache, and the damage would vanish.
+		if err := c.Member(leader).Machine.(*kv.Store).Reclaim(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		c.harm(slices.Max(c.files(leader, liveTables)), "flip") // older tables may wait for their deletion
 		c.Start("n4")
 		c.heal()
 		c.wantWhy(leader, "damage_repaired", ".sst")
@@ -376,6 +380,9 @@ func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {
 			c := startStores(t, 1, 1, scrubInterval)
 			c.dropOldLog()
 			c.Crash("n1")
+			if kind == snapshotTables { // the store has tables of its own, which would be a second copy
+				c.harm(c.files("n1", liveTables)[0], "delete")
+			}
 			undo := c.harm(c.files("n1", kind)[0], "truncate")
 			for range 10 { // as under a supervisor
 				_, err := c.TryStart("n1")
