@@ -21,7 +21,7 @@ type indexBuilder struct {
 	writer mvcc.Writer
 }
 
-// step does a small part of the remaining work, and reports whether there was any.
+// step does a small part of the search or the build. It returns false if no work is left.
 func (b *indexBuilder) step() (worked bool, err error) {
 	d := b.p.database
 	if phase := d.index.phase.Load(); phase != b.phase {
@@ -47,7 +47,8 @@ func (b *indexBuilder) step() (worked bool, err error) {
 	return true, b.p.pause(time.Since(started))
 }
 
-// visit calls f for the next versions, and reports whether it has reached the last one.
+// visit calls f for the versions of one step, starting at b.next. It reports whether it has
+// reached the last version of the database.
 func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
 	lower, upper := mvcc.Span{}.Bounds()
 	if b.next != nil {

@@ -95,7 +95,7 @@ func (q queue) lock(ctx context.Context, c *clientv3.Client) (task, error) {
 		}
 		return own.Unlock(ctx)
 	})
-	// Lock also succeeds if the server finds no key at all.
+	// Mutex.Lock would also succeed on a wrong, empty response, so its success proves nothing.
 	t.check = func(ctx context.Context) error {
 		if err := own.Lock(ctx); err != nil {
 			return err

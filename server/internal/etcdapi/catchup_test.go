@@ -202,7 +202,7 @@ func TestStoodStill(t *testing.T) {
 }
 
 // Without a leader, a restarted member serves when it has applied the committed part of its log.
-// It waits only briefly for the rest.
+// It waits at most leaderWait to learn whether the later entries were committed.
 func TestRequestsWaitForTheReplay(t *testing.T) {
 	const replay = 200 * time.Millisecond
 	for _, tt := range []struct {
