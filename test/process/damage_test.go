@@ -142,7 +142,11 @@ func TestDamageBesideReleasedMembers(t *testing.T) {
 	scanRandomValues(t, m)
 	m.repaired(0)
 
-	m.overwrite("machine/db-*/*.sst") // and so the snapshot, by its hard link
+	// The member is stopped, or the scrub could repair one copy from the other.
+	m.term()
+	m.overwrite("machine/db-*/*.sst")
+	m.overwrite("snapshot/image-*/data/db/*.sst")
+	m.start()
 	m.repaired(1)
 	scanRandomValues(t, m)
 	if ready(t, m) != id || !strings.Contains(m.why(), "new identity") {
