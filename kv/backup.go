@@ -6,7 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/musterhq/muster/internal/storage/backup"
+	"github.com/musterhq/muster/internal/etcd/backup"
 )
 
 // Backup is a consistent snapshot of a store that can be read and saved elsewhere.

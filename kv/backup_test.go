@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/storage/backup"
+	"github.com/musterhq/muster/internal/etcd/backup"
 	"github.com/musterhq/muster/statemachine"
 )
 

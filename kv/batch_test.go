@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/storage/backup"
+	"github.com/musterhq/muster/internal/etcd/backup"
 	"github.com/musterhq/muster/statemachine"
 )
 

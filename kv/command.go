@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -33,7 +33,7 @@ const (
 	opAlarm           = 8
 	opAuth            = 9  // header: the index of the request's type in authRequestTypes (1)
 	opAs              = 10 // see EncodeAs
-	opMigration       = 11 // followed by a record.Step instead of a request
+	opMigration       = 11 // followed by a migrationstate.Step instead of a request
 )
 
 // requestTypes lists the type of request for each op.
@@ -209,10 +209,10 @@ func splitCaller(command []byte) (c Caller, inner []byte, ok bool) {
 type command struct {
 	caller    Caller
 	op        byte
-	put       put           // the request, if op is opPut
-	step      *record.Step  // the request, if op is opMigration
-	request   proto.Message // the request, for all other ops
-	term, seq uint64        // of the leader that sent a lease command; 0: a client sent it
+	put       put                  // the request, if op is opPut
+	step      *migrationstate.Step // the request, if op is opMigration
+	request   proto.Message        // the request, for all other ops
+	term, seq uint64               // of the leader that sent a lease command; 0: a client sent it
 }
 
 // decodeCommand decodes the command of a log entry. It returns [ErrBadCommand] if the
@@ -230,7 +230,7 @@ func decodeCommand(e statemachine.Entry) (c command, err error) {
 		return c, nil
 	}
 	if c.op == opMigration {
-		if c.step, err = record.Decode(b); err != nil {
+		if c.step, err = migrationstate.Decode(b); err != nil {
 			return c, ErrBadCommand
 		}
 		return c, nil

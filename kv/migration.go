@@ -14,8 +14,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -25,15 +25,17 @@ import (
 // a command raises the revision.
 
 // EncodeMigration encodes a step of a migration as a command. It is for package server.
-func EncodeMigration(step *record.Step) ([]byte, error) { return step.Append([]byte{opMigration}) }
+func EncodeMigration(step *migrationstate.Step) ([]byte, error) {
+	return step.Append([]byte{opMigration})
+}
 
 // Migration returns the state of the migration from etcd. It is never nil, and must not
 // be modified. It is for package server.
-func (s *Store) Migration() *record.Record {
+func (s *Store) Migration() *migrationstate.Record {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.live == nil {
-		return &record.Record{}
+		return &migrationstate.Record{}
 	}
 	return s.live.state.Load().migration
 }
@@ -93,8 +95,8 @@ func (s *Store) MigratedAuth() etcdsnap.Auth { return exportAuth(s.Auth()) }
 
 func migrationKey() []byte { return mvcc.MetaKey("migration") }
 
-func readMigration(db pebble.Reader) (*record.Record, error) {
-	r := &record.Record{}
+func readMigration(db pebble.Reader) (*migrationstate.Record, error) {
+	r := &migrationstate.Record{}
 	stored, ok, err := readUnversioned(db, migrationKey())
 	if ok && json.Unmarshal(stored, r) != nil {
 		err = errors.New("damaged store: can't decode the state of the migration")
@@ -117,7 +119,7 @@ func (a *applier) checkMigration(c *command) error {
 	if _, login := c.request.(*pb.InternalAuthenticateRequest); login || c.op == opAlarm || !a.cached.migration.ReadOnly() {
 		return nil
 	}
-	if a.cached.migration.Phase == record.Aborted {
+	if a.cached.migration.Phase == migrationstate.Aborted {
 		return ErrMigrationAborted
 	}
 	return ErrMigrating
@@ -129,17 +131,17 @@ var errStaleStep = errors.New("the store or the migration has changed meanwhile;
 
 // fits reports whether a migration command is valid for the store's current revision and
 // migration record.
-func (a *applier) fits(step *record.Step) bool {
+func (a *applier) fits(step *migrationstate.Step) bool {
 	r := a.cached.migration
 	switch {
 	case step.Seq != r.Seq:
 		return false
-	case r.Phase == record.Finished && step.Control != nil && step.Control.Phase == record.Finished:
+	case r.Phase == migrationstate.Finished && step.Control != nil && step.Control.Phase == migrationstate.Finished:
 		// The data now belongs to the clients, so only the record may change.
-		return reflect.DeepEqual(step, &record.Step{Seq: step.Seq, Control: step.Control})
-	case !r.ReadOnly() && (step.Control == nil || step.Control.Phase != record.Following || a.baseRevision > 1):
+		return reflect.DeepEqual(step, &migrationstate.Step{Seq: step.Seq, Control: step.Control})
+	case !r.ReadOnly() && (step.Control == nil || step.Control.Phase != migrationstate.Following || a.baseRevision > 1):
 		return false
-	case step.Control != nil && step.Control.Phase == record.Finished && (step.Revision == 0 || step.Revision < r.Last.Revision):
+	case step.Control != nil && step.Control.Phase == migrationstate.Finished && (step.Revision == 0 || step.Revision < r.Last.Revision):
 		return false
 	case len(step.Changes) > 0 && (step.After != r.Last || step.Changes[0].ModRevision <= a.baseRevision):
 		return false
@@ -148,7 +150,7 @@ func (a *applier) fits(step *record.Step) bool {
 }
 
 // migrate applies one command of a migration from etcd.
-func (a *applier) migrate(step *record.Step) error {
+func (a *applier) migrate(step *migrationstate.Step) error {
 	if !a.fits(step) {
 		return errStaleStep
 	}

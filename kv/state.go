@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -23,7 +23,7 @@ type state struct {
 
 	// These fields are not encoded, and are set only in published states.
 	auth      *Auth
-	migration *record.Record
+	migration *migrationstate.Record
 }
 
 const (

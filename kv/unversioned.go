@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -32,9 +32,9 @@ type unversioned struct {
 type cachedState struct {
 	alarms    atomic.Pointer[[]*pb.AlarmMember] // sorted by kind and member; a published list is never modified
 	leases    leases
-	written   atomic.Int64   // see Store.Written
-	auth      *Auth          // as the current command sees it; readers use the published state
-	migration *record.Record // likewise
+	written   atomic.Int64           // see Store.Written
+	auth      *Auth                  // as the current command sees it; readers use the published state
+	migration *migrationstate.Record // likewise
 	tokens    Tokens
 }
 

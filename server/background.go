@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/server/internal/compaction"
-	"github.com/musterhq/muster/server/internal/hashcheck"
+	"github.com/musterhq/muster/internal/etcd/service/compaction"
+	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
 )
 
 // startBackground starts the server's background goroutines. They run until the node

@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/lessor"
-	"github.com/musterhq/muster/internal/migration"
-	"github.com/musterhq/muster/server/internal/hashcheck"
+	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
+	"github.com/musterhq/muster/internal/etcd/service/lessor"
+	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/tracing"
 )

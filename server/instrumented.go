@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/server/internal/hashcheck"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/statemachine"
 )

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/lessor"
+	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 

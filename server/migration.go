@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/lessor"
-	"github.com/musterhq/muster/internal/migration"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service/lessor"
+	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -24,7 +24,7 @@ func (s *Server) migrationStatus(ctx context.Context, _ *http.Request) (any, err
 }
 
 func (s *Server) startMigration(ctx context.Context, r *http.Request) (any, error) {
-	var source record.Cluster
+	var source migrationstate.Cluster
 	if err := decodeBody(r, &source); err != nil {
 		return nil, err
 	}
@@ -32,7 +32,7 @@ func (s *Server) startMigration(ctx context.Context, r *http.Request) (any, erro
 }
 
 func (s *Server) finishMigration(ctx context.Context, r *http.Request) (any, error) {
-	options := record.Switch{LeaseGrace: migration.DefaultLeaseGrace}
+	options := migrationstate.Switch{LeaseGrace: migration.DefaultLeaseGrace}
 	if err := decodeBody(r, &options); err != nil {
 		return nil, err
 	}
@@ -61,14 +61,14 @@ func decodeBody(r *http.Request, v any) error {
 
 // whyMigration returns a reason that explains why a migration from etcd makes the cluster
 // refuse requests, or nil if no migration is unfinished.
-func whyMigration(r *record.Record) []event.Reason {
+func whyMigration(r *migrationstate.Record) []event.Reason {
 	key := "migrating"
 	switch {
 	case !r.ReadOnly():
 		return nil
 	case r.Difference() != "":
 		key = "migration_differs"
-	case r.Phase == record.Aborted:
+	case r.Phase == migrationstate.Aborted:
 		key = "migration_aborted"
 	case r.Incomplete():
 		key = "migrating:copying"

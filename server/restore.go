@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/storage/backup"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/backup"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/kv"
 )
 

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/kv"
 )
 

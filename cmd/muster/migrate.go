@@ -19,8 +19,8 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
-	"github.com/musterhq/muster/internal/migration"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service/migration"
 )
 
 const migrationPath = "/v1/migration"
@@ -59,7 +59,7 @@ credentials for etcd in their data directories. Repeat the command to replace th
 		if err == nil {
 			err = s.printMigration(st)
 		}
-		if err == nil && (st.Phase == record.Aborted || st.Difference != "") {
+		if err == nil && (st.Phase == migrationstate.Aborted || st.Difference != "") {
 			err = errors.New(cmp.Or(st.Difference, "another command has aborted the migration"))
 		}
 		return err
@@ -94,15 +94,15 @@ func (a *app) migrateStatusCommand() *cobra.Command {
 
 // switchFlags registers the flags that control the final switchover of a migration. source
 // names the old cluster in the help text, and timeout is the default of --wait.
-func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *record.Switch {
-	o := &record.Switch{}
+func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *migrationstate.Switch {
+	o := &migrationstate.Switch{}
 	flags.BoolVar(&o.StopWrites, "stop-writes", false, "make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
 	flags.DurationVar(&o.Quiet, "quiet-period", migration.DefaultQuiet, "time without a write after which the writes count as ended")
 	flags.DurationVar(&o.Timeout, "wait", timeout, "how long to try before giving up")
 	return o
 }
 
-func checkSwitch(o *record.Switch) error {
+func checkSwitch(o *migrationstate.Switch) error {
 	if o.Quiet <= 0 || o.Timeout <= 0 {
 		return exit.Usagef("--quiet-period and --wait must be greater than zero")
 	}
@@ -158,7 +158,7 @@ func finishError(st migration.Status) error {
 		return errors.New("a later migration has moved the data to another cluster; a new migration needs a new cluster")
 	case st.Difference != "":
 		return errors.New(st.Difference)
-	case st.Phase != record.Finished:
+	case st.Phase != migrationstate.Finished:
 		return fmt.Errorf("the migration is not finished: %s", cmp.Or(st.Failure, "another command has aborted or restarted it"))
 	}
 	return nil
@@ -185,10 +185,10 @@ To use the members for something else, start them with empty data directories.`,
 // settled reports whether a command can stop waiting for a migration's switchover: either
 // etcd or muster accepts writes, or a problem prevents etcd's writes from being re-enabled.
 func settled(st migration.Status) bool {
-	if st.Phase == record.Finished {
+	if st.Phase == migrationstate.Finished {
 		return st.Activity == "" // the leader may be comparing again
 	}
-	return st.Phase != record.Finishing && (!st.Stopped || st.Problem != "")
+	return st.Phase != migrationstate.Finishing && (!st.Stopped || st.Problem != "")
 }
 
 // migrationChange is a request that changes a migration, and says how to wait for its effect.
@@ -263,7 +263,7 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 			return err
 		}
 		var st migration.Status // Back reports a cluster that does not respond
-		unfinished := []record.Phase{migration.Copying, record.Following, record.Finishing, record.Aborted}
+		unfinished := []migrationstate.Phase{migration.Copying, migrationstate.Following, migrationstate.Finishing, migrationstate.Aborted}
 		if s.Get(ctx, migrationPath, &st) == nil && slices.Contains(unfinished, st.Phase) {
 			return errors.New("the migration to muster is not finished, so etcd still has all data; `muster migrate abort` ends it")
 		}

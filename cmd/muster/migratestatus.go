@@ -5,8 +5,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/musterhq/muster/internal/migration"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service/migration"
 )
 
 func (s *session) printMigration(st migration.Status) error {
@@ -20,7 +20,7 @@ func (s *session) printMigration(st migration.Status) error {
 		if st.Phase == migration.None || st.Phase == migration.Stopped {
 			return
 		}
-		follows, etcd := st.SourceRevision > 0 && st.Phase != record.Finished, describeEtcdWrites(st)
+		follows, etcd := st.SourceRevision > 0 && st.Phase != migrationstate.Finished, describeEtcdWrites(st)
 		line(st.Phase != migration.MovedBack, "from", "%s", strings.Join(st.From, ","))
 		line(true, "revision", "%d", st.Revision)
 		line(follows, "behind", "%d revisions", st.Behind)
@@ -36,7 +36,7 @@ func (s *session) printMigration(st migration.Status) error {
 
 // describePhase says what muster does in the migration's phase, and what to do next.
 func describePhase(st migration.Status) string {
-	switch finished := st.Phase == record.Finished; {
+	switch finished := st.Phase == migrationstate.Finished; {
 	case finished && st.Difference != "":
 		return "muster takes writes, but etcd has changed too; keep etcd's data, and check whether a client still writes there"
 	case finished && !st.Verified:
@@ -46,14 +46,14 @@ func describePhase(st migration.Status) string {
 	case st.Phase == migration.MovedBack && st.ReadOnly:
 		return "the data was moved back to etcd; muster refuses writes until `etcdctl alarm disarm`"
 	}
-	return map[record.Phase]string{
-		migration.None:      "`muster migrate --from ENDPOINTS` starts a migration",
-		migration.Copying:   "muster refuses reads and writes until it has the whole snapshot",
-		record.Following:    "muster serves reads; `muster migrate finish` opens it for writes",
-		record.Finishing:    "muster takes writes as soon as it has etcd's last revision",
-		record.Finished:     "muster takes writes; point the clients at it and stop etcd now, before leases expire",
-		record.Aborted:      "muster is read-only; `muster migrate --from ENDPOINTS` continues",
-		migration.MovedBack: "the data was moved back to etcd; muster still accepts writes, which don't reach etcd",
+	return map[migrationstate.Phase]string{
+		migration.None:           "`muster migrate --from ENDPOINTS` starts a migration",
+		migration.Copying:        "muster refuses reads and writes until it has the whole snapshot",
+		migrationstate.Following: "muster serves reads; `muster migrate finish` opens it for writes",
+		migrationstate.Finishing: "muster takes writes as soon as it has etcd's last revision",
+		migrationstate.Finished:  "muster takes writes; point the clients at it and stop etcd now, before leases expire",
+		migrationstate.Aborted:   "muster is read-only; `muster migrate --from ENDPOINTS` continues",
+		migration.MovedBack:      "the data was moved back to etcd; muster still accepts writes, which don't reach etcd",
 		migration.Stopped: "a move to another cluster has stopped muster's writes; if `muster migrate back` was killed, " +
 			"run it again, or stay with muster by `etcdctl alarm disarm`",
 	}[st.Phase]
@@ -80,7 +80,7 @@ func describeEtcdWrites(st migration.Status) string {
 		return "may refuse writes (alarm CORRUPT) until `etcdctl alarm disarm`"
 	case st.Alarm != nil && *st.Alarm:
 		return "refuses writes (alarm CORRUPT) until `etcdctl alarm disarm`"
-	case st.Alarm != nil && st.Phase == record.Finished:
+	case st.Alarm != nil && st.Phase == migrationstate.Finished:
 		return "still takes writes, which no longer reach muster"
 	}
 	return ""

@@ -3,7 +3,7 @@ package sim
 import (
 	"time"
 
-	"github.com/musterhq/muster/internal/lessor"
+	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/testkit/history"
 	"github.com/musterhq/muster/kv"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/statemachine"
@@ -50,7 +50,7 @@ type Store interface {
 	WatchStats() kv.WatchStats
 	LeaseKeys(id int64) ([][]byte, error)
 	Auth() *kv.Auth
-	Migration() *record.Record
+	Migration() *migrationstate.Record
 	Alarms() []*pb.AlarmMember
 	Hash(ctx context.Context) (sum uint32, rev int64, err error)
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)

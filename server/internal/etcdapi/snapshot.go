@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/diskio"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
 )
 
 const (

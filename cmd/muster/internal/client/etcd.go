@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/internal/network/certs"
 )
 
@@ -34,7 +34,7 @@ func NewEtcd(flags *pflag.FlagSet, flag string) *Etcd {
 
 // Cluster returns the settings for connecting to etcd. Certificates and credentials that
 // are not set in e are taken from c.
-func (e *Etcd) Cluster(c *Client) (record.Cluster, error) {
+func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
 	other := *c
 	other.certificates.ca = cmp.Or(e.certificates.ca, c.certificates.ca)
 	if e.certificates.cert != "" || e.certificates.key != "" {
@@ -45,17 +45,17 @@ func (e *Etcd) Cluster(c *Client) (record.Cluster, error) {
 	}
 	var err error
 	if other.Endpoints, err = parseEndpoints(e.endpoints, "--"+e.flag, other.certificates.given()); err != nil {
-		return record.Cluster{}, err
+		return migrationstate.Cluster{}, err
 	}
 	if _, err := other.certificates.config(); err != nil {
-		return record.Cluster{}, err
+		return migrationstate.Cluster{}, err
 	}
 	return other.Cluster()
 }
 
 // Cluster returns the client's settings, with the content of its certificate files.
-func (c *Client) Cluster() (record.Cluster, error) {
-	out := record.Cluster{Endpoints: c.Endpoints}
+func (c *Client) Cluster() (migrationstate.Cluster, error) {
+	out := migrationstate.Cluster{Endpoints: c.Endpoints}
 	out.User, out.Password, out.Insecure = c.user, c.password, c.certificates.insecure
 	for content, path := range map[*string]string{&out.CA: c.certificates.ca, &out.Cert: c.certificates.cert, &out.Key: c.certificates.key} {
 		if path != "" {

@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -37,7 +37,7 @@ type fakeNode struct {
 	index uint64
 	// interrupt, if set, may shorten a step. If it returns true, Propose fails after
 	// applying the step.
-	interrupt func(*record.Step) bool
+	interrupt func(*migrationstate.Step) bool
 }
 
 var errInterrupted = errors.New("interrupted")
@@ -61,7 +61,7 @@ func (n *fakeNode) apply(command []byte, err error) statemachine.Result {
 }
 
 func (n *fakeNode) Propose(_ context.Context, command []byte) (statemachine.Result, error) {
-	step, err := record.Decode(command[1:])
+	step, err := migrationstate.Decode(command[1:])
 	must(n.t, err)
 	if n.interrupt != nil && n.interrupt(step) {
 		err = errInterrupted
@@ -117,8 +117,8 @@ func TestInterruptedCopiesConverge(t *testing.T) {
 			for id := range int64(2) {
 				source.apply(kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: id + 1, TTL: 60}))
 			}
-			target.apply(kv.EncodeMigration(&record.Step{Control: &record.Control{Phase: record.Following}}))
-			target.interrupt = func(step *record.Step) bool {
+			target.apply(kv.EncodeMigration(&migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Following}}))
+			target.interrupt = func(step *migrationstate.Step) bool {
 				if len(step.Changes) == 0 || rnd.IntN(3) > 0 {
 					return false
 				}

@@ -9,23 +9,23 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // A [Status] may report these phases in addition to the stored phases of package record.
 const (
-	None      record.Phase = "none"
-	Copying   record.Phase = "copying"    // Following, before the first snapshot is complete
-	MovedBack record.Phase = "moved_back" // Finished, and then Back has succeeded
-	Stopped   record.Phase = "stopped"    // a migration to another cluster has stopped this cluster's writes
+	None      migrationstate.Phase = "none"
+	Copying   migrationstate.Phase = "copying"    // Following, before the first snapshot is complete
+	MovedBack migrationstate.Phase = "moved_back" // Finished, and then Back has succeeded
+	Stopped   migrationstate.Phase = "stopped"    // a migration to another cluster has stopped this cluster's writes
 )
 
 // Status is the response to GET /v1/migration. It contains no keys and no credentials.
 type Status struct {
-	Phase    record.Phase `json:"phase"`
-	From     []string     `json:"from,omitempty"`
-	Revision int64        `json:"revision"`
-	Behind   int64        `json:"behind"` // number of revisions, if SourceRevision is known
+	Phase    migrationstate.Phase `json:"phase"`
+	From     []string             `json:"from,omitempty"`
+	Revision int64                `json:"revision"`
+	Behind   int64                `json:"behind"` // number of revisions, if SourceRevision is known
 
 	// Agrees reports that etcd and muster had the same data at the revision in the field
 	// Compared, and that etcd has just responded on the connection over which they were
@@ -83,17 +83,17 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	var leaders Status
 	err = json.Unmarshal(response, &leaders)
 	// A leader of an earlier release does not set Verified, and does not check after the switch.
-	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == record.Following
+	leaders.Verified = leaders.Verified || leaders.Agrees && leaders.Phase == migrationstate.Following
 	return m.statusWith(r, leaders.Progress), err
 }
 
 // involvesSource reports whether the status depends on etcd's current state.
-func involvesSource(r *record.Record) bool {
-	return needsSource(r.Control) || r.Phase == record.Finished && r.Returned == 0
+func involvesSource(r *migrationstate.Record) bool {
+	return needsSource(r.Control) || r.Phase == migrationstate.Finished && r.Returned == 0
 }
 
 // check returns the leader's progress, updated with what etcd reports now.
-func (m *Migrator) check(ctx context.Context, r *record.Record) Progress {
+func (m *Migrator) check(ctx context.Context, r *migrationstate.Record) Progress {
 	if !involvesSource(r) {
 		return Progress{}
 	}
@@ -105,7 +105,7 @@ func (m *Migrator) check(ctx context.Context, r *record.Record) Progress {
 	defer cancel()
 	m.checking.Lock() // anybody may ask for the status, so limit the load on etcd
 	defer m.checking.Unlock()
-	if r.Phase == record.Finished {
+	if r.Phase == migrationstate.Finished {
 		return m.checkFinished(ctx, r)
 	}
 	if m.leading.Load() != r.Seq { // the work on an earlier phase is still ending
@@ -125,7 +125,7 @@ func (m *Migrator) check(ctx context.Context, r *record.Record) Progress {
 }
 
 // checkFinished checks whether etcd has changed since the switch.
-func (m *Migrator) checkFinished(ctx context.Context, r *record.Record) (p Progress) {
+func (m *Migrator) checkFinished(ctx context.Context, r *migrationstate.Record) (p Progress) {
 	etcd := m.verified.Load()
 	var err error
 	if p.Verified = etcd != nil && p.readAlarm(ctx, etcd) == nil; !p.Verified {
@@ -166,7 +166,7 @@ func (m *Migrator) currentProgress() Progress {
 	return m.progress
 }
 
-func (m *Migrator) statusWith(r *record.Record, p Progress) Status {
+func (m *Migrator) statusWith(r *migrationstate.Record, p Progress) Status {
 	st := Status{
 		Phase:    cmp.Or(r.Phase, None),
 		From:     r.Source.Endpoints,
@@ -185,11 +185,11 @@ func (m *Migrator) statusWith(r *record.Record, p Progress) Status {
 		st.Phase, st.Compared, st.Changed = MovedBack, r.Returned, st.Revision != r.Returned
 	case st.ReadOnly && !r.ReadOnly():
 		return Status{Phase: Stopped, Revision: st.Revision, ReadOnly: true}
-	case r.Phase == record.Following && !r.Copied:
+	case r.Phase == migrationstate.Following && !r.Copied:
 		st.Phase = Copying
-	case r.Phase == record.Finishing && r.Deadline != 0:
+	case r.Phase == migrationstate.Finishing && r.Deadline != 0:
 		st.Deadline = time.UnixMilli(r.Deadline)
-	case r.Phase == record.Finished:
+	case r.Phase == migrationstate.Finished:
 		st.Changed = changeSinceSwitch(r, m.summary()) != ""
 		st.Stopped = *cmp.Or(p.Alarm, new(r.Stopped && st.Difference == ""))
 	}
@@ -197,7 +197,7 @@ func (m *Migrator) statusWith(r *record.Record, p Progress) Status {
 		st.SourceRevision = max(st.SourceRevision, st.Revision) // it was read earlier
 		st.Behind = st.SourceRevision - st.Revision
 	}
-	st.Agrees = p.Verified && st.Compared > 0 && st.Difference == "" && !st.Changed && r.Phase != record.Aborted
+	st.Agrees = p.Verified && st.Compared > 0 && st.Difference == "" && !st.Changed && r.Phase != migrationstate.Aborted
 	return st
 }
 

@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // An etcd that was restored from a backup keeps its cluster ID, and reuses revisions for
@@ -29,7 +29,7 @@ func (s *session) verify(ctx context.Context, f *etcdsnap.File) error {
 		return err
 	}
 	if !sameAuth(s.Store.MigratedAuth(), f.Auth) {
-		if err := s.apply(ctx, record.Step{Auth: &f.Auth}); err != nil {
+		if err := s.apply(ctx, migrationstate.Step{Auth: &f.Auth}); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 const (
@@ -41,7 +41,7 @@ type keptLease struct {
 
 // run renews leases until ctx ends. It has its own connection, so that it goes on while
 // muster is unavailable.
-func (k *keeper) run(ctx context.Context, from, to record.Cluster) {
+func (k *keeper) run(ctx context.Context, from, to migrationstate.Cluster) {
 	// Only a leader lists leases in the order of their expiry, and the endpoints may not
 	// include etcd's leader. muster's order is the next best.
 	if muster := connectToLeader(ctx, from); muster != nil {
@@ -63,7 +63,7 @@ func (k *keeper) run(ctx context.Context, from, to record.Cluster) {
 
 // connectToLeader connects to the leader of c, or else to another member, or returns nil.
 // A follower forwards each renewal in an HTTP request of its own, which is far slower.
-func connectToLeader(ctx context.Context, c record.Cluster) (best *remote) {
+func connectToLeader(ctx context.Context, c migrationstate.Cluster) (best *remote) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	var mu sync.Mutex

@@ -1,10 +1,10 @@
-// Package record defines the replicated state of a migration from etcd, and the Raft
+// Package migrationstate defines the replicated state of a migration from etcd, and the Raft
 // commands (steps) that change this state. Package migration proposes the steps, and
 // package kv applies them.
 //
 // Records and steps are stored as JSON: never rename a field. A member drops the fields
 // that it does not know, so a new field needs a required feature of the cluster.
-package record
+package migrationstate
 
 import (
 	"encoding/json"
@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 )
 
 // Phase is the phase of a migration. It is empty if no migration was ever started.

@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // Back copies the writes of a muster cluster (from) to an etcd cluster (to), which must
@@ -25,7 +25,7 @@ import (
 // passes progress messages to report.
 //
 // Back keeps no state besides etcd's revision, so it can be called again after an error.
-func Back(ctx context.Context, from, to record.Cluster, options record.Switch, report func(activity string)) (revision int64, err error) {
+func Back(ctx context.Context, from, to migrationstate.Cluster, options migrationstate.Switch, report func(activity string)) (revision int64, err error) {
 	b := &back{options: options, report: report, keeper: keeper{leases: map[int64]keptLease{}}}
 	var keeping sync.WaitGroup
 	defer keeping.Wait()
@@ -71,7 +71,7 @@ func isPermanent(err error) bool {
 
 // giveUp resumes muster's writes if this call has stopped them. It returns err with a
 // description of the state that Back leaves.
-func (b *back) giveUp(ctx context.Context, muster record.Cluster, err error) error {
+func (b *back) giveUp(ctx context.Context, muster migrationstate.Cluster, err error) error {
 	if errors.Is(err, errDiffers) || errors.Is(err, errHistoryLost) {
 		err = fmt.Errorf("%w; unless the clients already use etcd, restore it from a new snapshot of muster, and try again", err)
 	}
@@ -88,7 +88,7 @@ func (b *back) giveUp(ctx context.Context, muster record.Cluster, err error) err
 }
 
 // resume clears the alarm by which a migration has stopped writes to the cluster c.
-func resume(ctx context.Context, c record.Cluster) error {
+func resume(ctx context.Context, c migrationstate.Cluster) error {
 	r, err := connect(ctx, c, 0)
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func resume(ctx context.Context, c record.Cluster) error {
 
 // back holds the state of one call of [Back], which copies muster's writes to etcd.
 type back struct {
-	options       record.Switch
+	options       migrationstate.Switch
 	report        func(activity string)
 	muster, etcd  *remote
 	copied        atomic.Int64 // etcd's revision
@@ -116,7 +116,7 @@ type back struct {
 	leaseCopiedAt map[int64]int64 // by lease ID: a revision that muster had before the lease was copied
 }
 
-func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int) (last int64, err error) {
+func (b *back) attempt(ctx context.Context, from, to migrationstate.Cluster, attempt int) (last int64, err error) {
 	if b.muster, err = preferLeader(ctx, from, attempt); err != nil {
 		return 0, err
 	}
@@ -145,7 +145,7 @@ func (b *back) attempt(ctx context.Context, from, to record.Cluster, attempt int
 }
 
 // preferLeader is like connect, but connects to the leader if it is among the endpoints.
-func preferLeader(ctx context.Context, c record.Cluster, first int) (*remote, error) {
+func preferLeader(ctx context.Context, c migrationstate.Cluster, first int) (*remote, error) {
 	if r := connectToLeader(ctx, c); r != nil {
 		return r, nil
 	}

@@ -11,10 +11,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
-// These are the defaults of the options for finishing a migration; see [record.Switch].
+// These are the defaults of the options for finishing a migration; see [migrationstate.Switch].
 const (
 	DefaultQuiet      = 3 * time.Second
 	DefaultLeaseGrace = 30 * time.Second
@@ -27,14 +27,14 @@ func refusedf(format string, args ...any) error {
 
 var errNotStarted = refusedf("no migration is running; `muster migrate --from ENDPOINTS` starts one")
 
-func refuseDiffering(r *record.Record) error {
+func refuseDiffering(r *migrationstate.Record) error {
 	return refusedf("%s; start all members with empty data directories, and migrate again", r.Difference())
 }
 
 // Start begins to copy the etcd cluster described by source into this cluster, which must
 // be empty. If a migration is already running or was aborted, Start continues that
 // migration with the endpoints and credentials in source.
-func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
+func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) error {
 	if len(source.Endpoints) == 0 {
 		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)
 	}
@@ -42,7 +42,7 @@ func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 	if err != nil {
 		return err
 	}
-	if r.Phase == record.Aborted && r.Difference() != "" {
+	if r.Phase == migrationstate.Aborted && r.Difference() != "" {
 		return refuseDiffering(r)
 	}
 	if r.ReadOnly() {
@@ -66,8 +66,8 @@ func (m *Migrator) Start(ctx context.Context, source record.Cluster) error {
 			return err
 		}
 	}
-	next := record.Control{Phase: record.Following, Source: remote.cluster, Stopped: r.ReadOnly() && r.Stopped}
-	return m.propose(ctx, r, record.Step{Control: &next, Compared: new(int64)})
+	next := migrationstate.Control{Phase: migrationstate.Following, Source: remote.cluster, Stopped: r.ReadOnly() && r.Stopped}
+	return m.propose(ctx, r, migrationstate.Step{Control: &next, Compared: new(int64)})
 }
 
 // checkNewCluster returns an error unless the store is empty.
@@ -79,14 +79,14 @@ func (m *Migrator) checkNewCluster() error {
 }
 
 // Finish tells the leader to finish the migration. [Migrator.Status] shows the result.
-func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
+func (m *Migrator) Finish(ctx context.Context, options migrationstate.Switch) error {
 	r, err := m.latest(ctx)
 	switch {
-	case err != nil, r.Phase == record.Finished:
+	case err != nil, r.Phase == migrationstate.Finished:
 		return err
 	case r.Difference() != "":
 		return refuseDiffering(r)
-	case r.Phase == "", r.Phase == record.Aborted:
+	case r.Phase == "", r.Phase == migrationstate.Aborted:
 		return errNotStarted
 	case !r.Copied:
 		return refusedf("the cluster is still copying the snapshot of etcd; `muster migrate status` shows the progress")
@@ -97,9 +97,9 @@ func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
 	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
 	// If an earlier attempt has stopped the writes, they must stay stopped.
 	options.StopWrites = options.StopWrites || r.Stopped
-	next := record.Control{Phase: record.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
+	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
 	next.Deadline = time.Now().Add(options.Timeout).UnixMilli()
-	return m.propose(ctx, r, record.Step{Control: &next})
+	return m.propose(ctx, r, migrationstate.Step{Control: &next})
 }
 
 // Abort stops copying from etcd. This cluster keeps the data copied so far, and stays
@@ -107,14 +107,14 @@ func (m *Migrator) Finish(ctx context.Context, options record.Switch) error {
 func (m *Migrator) Abort(ctx context.Context) error {
 	r, err := m.latest(ctx)
 	switch {
-	case err != nil, r.Phase == record.Aborted:
+	case err != nil, r.Phase == migrationstate.Aborted:
 		return err
 	case r.Phase == "":
 		return errNotStarted
-	case r.Phase == record.Finished:
+	case r.Phase == migrationstate.Finished:
 		return refusedf("the migration is finished; `muster migrate back` returns to etcd")
 	}
-	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: record.Aborted, Source: r.Source, Stopped: r.Stopped}})
+	return m.propose(ctx, r, migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Aborted, Source: r.Source, Stopped: r.Stopped}})
 }
 
 // Return is the body of POST /v1/migration/back, and the result of `muster migrate back`.
@@ -126,7 +126,7 @@ type Return struct {
 // no longer directs clients to muster. In other phases it does nothing.
 func (m *Migrator) NoteReturn(ctx context.Context, back Return) error {
 	r, err := m.latest(ctx)
-	if err != nil || r.Phase != record.Finished {
+	if err != nil || r.Phase != migrationstate.Finished {
 		return err
 	}
 	if back.Revision < 1 || back.Revision > m.revision() {
@@ -135,5 +135,5 @@ func (m *Migrator) NoteReturn(ctx context.Context, back Return) error {
 	if err := m.require(ctx); err != nil {
 		return err
 	}
-	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}})
+	return m.propose(ctx, r, migrationstate.Step{Control: &migrationstate.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}})
 }

@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 const (
@@ -42,7 +42,7 @@ type remote struct {
 	pb.KVClient
 	pb.LeaseClient
 	conn    *grpc.ClientConn
-	cluster record.Cluster
+	cluster migrationstate.Cluster
 	addr    string
 	tls     *tls.Config // nil without TLS
 	dialed  atomic.Bool
@@ -54,7 +54,7 @@ type remote struct {
 // connect connects to the first endpoint that serves a linearizable read. It tries
 // c.Endpoints in a circle, starting at the index given by first, so that retries can
 // prefer another member.
-func connect(ctx context.Context, c record.Cluster, first int) (*remote, error) {
+func connect(ctx context.Context, c migrationstate.Cluster, first int) (*remote, error) {
 	var failures []string
 	for i := range c.Endpoints {
 		endpoint := c.Endpoints[(first+i)%len(c.Endpoints)]
@@ -68,7 +68,7 @@ func connect(ctx context.Context, c record.Cluster, first int) (*remote, error) 
 	return nil, fmt.Errorf("can't read from %s", strings.Join(failures, "; "))
 }
 
-func connectTo(ctx context.Context, c record.Cluster, endpoint string) (*remote, error) {
+func connectTo(ctx context.Context, c migrationstate.Cluster, endpoint string) (*remote, error) {
 	security := insecure.NewCredentials()
 	addr, secure := strings.CutPrefix(endpoint, "https://")
 	r := &remote{cluster: c, addr: addr}
@@ -114,7 +114,7 @@ func (r *remote) dial(ctx context.Context, addr string) (net.Conn, error) {
 
 var errNeedsRoot = errors.New("that cluster requires authentication; use --user to name a user with the role root")
 
-func tlsConfig(c record.Credentials) (*tls.Config, error) {
+func tlsConfig(c migrationstate.Credentials) (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: c.Insecure}
 	if c.CA != "" {
 		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(c.CA)) {

@@ -10,21 +10,21 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // users returns the version of the cluster's users and roles. The result is zero for
 // etcd 3.4, which does not report it.
-func (r *remote) users(ctx context.Context) (record.Users, error) {
+func (r *remote) users(ctx context.Context) (migrationstate.Users, error) {
 	resp, err := pb.NewAuthClient(r.conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if status.Code(err) == codes.Unimplemented {
-		return record.Users{}, nil
+		return migrationstate.Users{}, nil
 	}
-	return record.Users{Enabled: resp.GetEnabled(), Revision: max(resp.GetAuthRevision(), 1)}, err
+	return migrationstate.Users{Enabled: resp.GetEnabled(), Revision: max(resp.GetAuthRevision(), 1)}, err
 }
 
 // summary returns a summary of the cluster's current data.
-func (r *remote) summary(ctx context.Context) (s record.Summary, err error) {
+func (r *remote) summary(ctx context.Context) (s migrationstate.Summary, err error) {
 	ids, err := r.leases(ctx)
 	if err != nil {
 		return s, err
@@ -39,14 +39,14 @@ func (r *remote) summary(ctx context.Context) (s record.Summary, err error) {
 	return s, err
 }
 
-func (m *Migrator) users() record.Users {
+func (m *Migrator) users() migrationstate.Users {
 	auth := m.Store.Auth()
-	return record.Users{Enabled: auth.Enabled(), Revision: auth.Revision()}
+	return migrationstate.Users{Enabled: auth.Enabled(), Revision: auth.Revision()}
 }
 
 // summary returns a summary of the local store's data.
-func (m *Migrator) summary() record.Summary {
-	s := record.Summary{Revision: m.revision(), Users: m.users()}
+func (m *Migrator) summary() migrationstate.Summary {
+	s := migrationstate.Summary{Revision: m.revision(), Users: m.users()}
 	for _, l := range m.Store.Leases() {
 		s.Leases += hashLease(l.ID)
 	}
@@ -59,11 +59,11 @@ func hashLease(id int64) uint64 {
 }
 
 // usersDiffer reports whether a and b are both known, and differ.
-func usersDiffer(a, b record.Users) bool { return a != b && a.Revision != 0 && b.Revision != 0 }
+func usersDiffer(a, b migrationstate.Users) bool { return a != b && a.Revision != 0 && b.Revision != 0 }
 
 // describeChange says how a cluster has changed between two summaries. It returns "" if
 // they show no change.
-func describeChange(before, now record.Summary) string {
+func describeChange(before, now migrationstate.Summary) string {
 	switch {
 	case now.Revision != before.Revision:
 		return fmt.Sprintf("its revision went from %d to %d", before.Revision, now.Revision)

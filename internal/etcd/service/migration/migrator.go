@@ -12,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/migration/record"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -83,9 +83,9 @@ func (m *Migrator) required() bool { return m.Node.Status().Features.Has(Feature
 
 // needsSource reports whether c.Phase requires the leader to connect to etcd: to copy
 // data, to resume etcd's writes after an abort, or to look for writes after the switch.
-func needsSource(c record.Control) bool {
-	return c.Phase == record.Following || c.Phase == record.Finishing ||
-		c.Phase == record.Aborted && c.Stopped || c.Phase == record.Finished && c.Deadline != 0
+func needsSource(c migrationstate.Control) bool {
+	return c.Phase == migrationstate.Following || c.Phase == migrationstate.Finishing ||
+		c.Phase == migrationstate.Aborted && c.Stopped || c.Phase == migrationstate.Finished && c.Deadline != 0
 }
 
 func (m *Migrator) leads() bool {
@@ -94,8 +94,8 @@ func (m *Migrator) leads() bool {
 }
 
 // lead runs the phase of the migration that r describes. It returns when the migration's
-// phase or settings ([record.Control]) change, this member loses leadership, or ctx ends.
-func (m *Migrator) lead(ctx context.Context, r *record.Record) {
+// phase or settings ([migrationstate.Control]) change, this member loses leadership, or ctx ends.
+func (m *Migrator) lead(ctx context.Context, r *migrationstate.Record) {
 	m.leading.Store(r.Seq)
 	defer m.update(func(p *Progress) { *p = Progress{} })
 	// The deadline was set by another clock, so the timeout limits a finish as well.
@@ -115,34 +115,34 @@ func (m *Migrator) lead(ctx context.Context, r *record.Record) {
 	for sleep(work, checkInterval) == nil && m.leads() {
 		// Proposals that fail are repeated in the next iteration.
 		switch now := m.Store.Migration(); {
-		case now.Seq != r.Seq && (r.Phase != record.Finishing || now.Phase != record.Finished || now.Seq != r.Seq+1):
+		case now.Seq != r.Seq && (r.Phase != migrationstate.Finishing || now.Phase != migrationstate.Finished || now.Seq != r.Seq+1):
 			return // only the session that makes the switch continues into the next phase
-		case now.Phase == record.Finishing && time.Now().After(deadline):
+		case now.Phase == migrationstate.Finishing && time.Now().After(deadline):
 			p := m.currentProgress()
 			why := cmp.Or(p.Problem, p.Activity, "the leader has changed or was restarted")
 			_ = m.failFinish(work, r, fmt.Sprintf("timed out after %s: %s", r.Switch.Timeout, why))
-		case now.Phase == record.Finished && time.Now().UnixMilli() > now.Deadline:
+		case now.Phase == migrationstate.Finished && time.Now().UnixMilli() > now.Deadline:
 			next := now.Control
 			next.Deadline = 0
-			_ = m.propose(work, now, record.Step{Control: &next})
+			_ = m.propose(work, now, migrationstate.Step{Control: &next})
 		}
 	}
 }
 
 // recordDifference makes a difference permanent. found is the record under which it was
 // found. recordDifference retries until ctx ends.
-func (m *Migrator) recordDifference(ctx context.Context, found *record.Record, difference error) {
+func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.Record, difference error) {
 	for {
 		r := m.Store.Migration()
-		finished := r.Phase == record.Finished
+		finished := r.Phase == migrationstate.Finished
 		// A former leader that has missed the switch mistakes muster's own writes for a difference.
-		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == record.Finished) || finished && !m.required() {
+		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) || finished && !m.required() {
 			return
 		}
-		next := record.Control{Phase: r.Phase, Source: r.Source, Stopped: r.Stopped, Final: r.Final, Failure: difference.Error()}
-		step := record.Step{Control: &next}
+		next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Stopped: r.Stopped, Final: r.Final, Failure: difference.Error()}
+		step := migrationstate.Step{Control: &next}
 		if !finished {
-			next.Phase, step.Compared = record.Aborted, new(int64)
+			next.Phase, step.Compared = migrationstate.Aborted, new(int64)
 		}
 		if m.propose(ctx, r, step) == nil {
 			m.Log.Error("the migration has found a difference; see `muster migrate status`", "err", difference)
@@ -157,7 +157,7 @@ func (m *Migrator) recordDifference(ctx context.Context, found *record.Record, d
 // retry runs sessions, with backoff after each error, and returns the last one with its
 // error. It returns once etcd and muster differ, the migration's phase or settings have
 // changed since r was read, or ctx ends.
-func (m *Migrator) retry(ctx context.Context, r *record.Record, deadline time.Time) (*session, error) {
+func (m *Migrator) retry(ctx context.Context, r *migrationstate.Record, deadline time.Time) (*session, error) {
 	delay, logged := checkInterval, ""
 	for attempt := 0; ; attempt++ {
 		start, s := time.Now(), &session{Migrator: m, began: r, deadline: deadline}
@@ -170,7 +170,7 @@ func (m *Migrator) retry(ctx context.Context, r *record.Record, deadline time.Ti
 		if time.Since(start) > time.Minute {
 			delay, logged = checkInterval, ""
 		}
-		if problem != logged && r.Phase != record.Finished { // etcd is meant to be stopped after the switch
+		if problem != logged && r.Phase != migrationstate.Finished { // etcd is meant to be stopped after the switch
 			logged = problem
 			m.Log.Warn("the migration is interrupted and will be retried", "err", err)
 		}
@@ -183,8 +183,8 @@ func (m *Migrator) retry(ctx context.Context, r *record.Record, deadline time.Ti
 // etcd.
 type session struct {
 	*Migrator
-	began    *record.Record // the record when the work on the current phase began
-	deadline time.Time      // of the phase Finishing
+	began    *migrationstate.Record // the record when the work on the current phase began
+	deadline time.Time              // of the phase Finishing
 	source   *remote
 
 	syncing  sync.Mutex // held while a snapshot or polled state is copied; guards compared
@@ -204,9 +204,9 @@ func (s *session) run(ctx context.Context, attempt int) (err error) {
 	}
 	s.compared = comparison{muster: s.Store, etcd: s.source, revision: s.revision}
 	switch {
-	case r.Phase == record.Finishing:
+	case r.Phase == migrationstate.Finishing:
 		return s.finish(ctx)
-	case r.Phase == record.Finished:
+	case r.Phase == migrationstate.Finished:
 		return s.observe(ctx)
 	case r.Stopped:
 		return s.resumeWrites(ctx)
@@ -233,7 +233,7 @@ func runTogether(ctx context.Context, functions ...func(context.Context) error) 
 }
 
 // latest returns the migration's replicated state, by a linearizable read.
-func (m *Migrator) latest(ctx context.Context) (*record.Record, error) {
+func (m *Migrator) latest(ctx context.Context) (*migrationstate.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, err := m.Node.ReadIndex(ctx)
@@ -247,10 +247,10 @@ func (m *Migrator) revision() int64 {
 
 // propose proposes a migration command through Raft and waits until it is applied. The
 // command is refused if the migration's phase or settings have changed since r was read.
-func (m *Migrator) propose(ctx context.Context, r *record.Record, step record.Step) error {
+func (m *Migrator) propose(ctx context.Context, r *migrationstate.Record, step migrationstate.Step) error {
 	step.Seq = r.Seq
 	if step.Control != nil && !needsSource(*step.Control) {
-		step.Control.Source.Credentials = record.Credentials{}
+		step.Control.Source.Credentials = migrationstate.Credentials{}
 	}
 	command, err := kv.EncodeMigration(&step)
 	if err != nil {
@@ -266,6 +266,6 @@ func (m *Migrator) propose(ctx context.Context, r *record.Record, step record.St
 	return err
 }
 
-func (s *session) apply(ctx context.Context, step record.Step) error {
+func (s *session) apply(ctx context.Context, step migrationstate.Step) error {
 	return s.propose(ctx, s.began, step)
 }

@@ -10,8 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // setAlarm raises or clears the CORRUPT alarm, to stop or resume writes to the remote
@@ -58,7 +58,7 @@ func catchUp(ctx context.Context, source *remote, copied func() int64) error {
 // switchover is the final phase of a migration, from etcd to muster or back. It waits
 // until writes to the old cluster have ended and the new cluster has the same data.
 type switchover struct {
-	record.Switch
+	migrationstate.Switch
 	source *remote
 	copied func() int64 // returns the revision of the copy
 	report func(activity string)
@@ -66,13 +66,13 @@ type switchover struct {
 	// the old cluster with the new cluster. last is true once writes to the old cluster have
 	// ended.
 	synchronize func(ctx context.Context, last bool) error
-	stop        func(context.Context) error                   // stops the writes of the old cluster
-	summary     func(context.Context) (record.Summary, error) // of the new cluster
+	stop        func(context.Context) error                           // stops the writes of the old cluster
+	summary     func(context.Context) (migrationstate.Summary, error) // of the new cluster
 }
 
 // run waits until writes to the old cluster have ended and the new cluster holds the same
 // data. It returns a summary of that data.
-func (s switchover) run(ctx context.Context) (final record.Summary, err error) {
+func (s switchover) run(ctx context.Context) (final migrationstate.Summary, err error) {
 	// Do the slow work while clients can still write. Each round compares only the keys that
 	// changed during the previous round. Writes are not stopped as long as the new cluster
 	// lags by more than maxLag.
@@ -153,7 +153,7 @@ func (s *session) finish(ctx context.Context) error {
 	if err := s.CompareMembers(ctx); err != nil {
 		return s.failFinish(ctx, s.began, err.Error())
 	}
-	var final record.Summary
+	var final migrationstate.Summary
 	err := runTogether(ctx, s.measure, s.follow, func(ctx context.Context) (err error) {
 		final, err = switchover{
 			Switch:      s.began.Switch,
@@ -162,7 +162,7 @@ func (s *session) finish(ctx context.Context) error {
 			report:      s.report,
 			synchronize: s.synchronize,
 			stop:        s.stopWrites,
-			summary:     func(context.Context) (record.Summary, error) { return s.summary(), nil },
+			summary:     func(context.Context) (migrationstate.Summary, error) { return s.summary(), nil },
 		}.run(ctx)
 		return err
 	})
@@ -172,9 +172,9 @@ func (s *session) finish(ctx context.Context) error {
 	if err = cmp.Or(err, s.checkDeadline(ctx)); err != nil {
 		return err
 	}
-	next := record.Control{Phase: record.Finished, Source: s.began.Source, Stopped: s.began.Stopped, Final: final}
+	next := migrationstate.Control{Phase: migrationstate.Finished, Source: s.began.Source, Stopped: s.began.Stopped, Final: final}
 	next.Deadline = time.Now().Add(observeTime).UnixMilli()
-	if err := s.apply(ctx, record.Step{Control: &next, After: s.Store.Migration().Last, Revision: final.Revision}); err != nil {
+	if err := s.apply(ctx, migrationstate.Step{Control: &next, After: s.Store.Migration().Last, Revision: final.Revision}); err != nil {
 		return err
 	}
 	s.Log.Info("the migration is finished, and the cluster takes writes", "revision", final.Revision)
@@ -198,7 +198,7 @@ func (s *session) stopWrites(ctx context.Context) error {
 		return s.source.checkStopped(ctx)
 	}
 	// This step also proves that no other leader has ended the attempt.
-	if err := cmp.Or(s.apply(ctx, record.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
+	if err := cmp.Or(s.apply(ctx, migrationstate.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
 		return err
 	}
 	s.Log.Warn("the migration stops etcd's writes; if muster fails before the switch, `etcdctl alarm disarm` resumes them")
@@ -209,9 +209,9 @@ func (s *session) stopWrites(ctx context.Context) error {
 // failFinish records why the migration could not be finished, and sets its phase back to
 // Following. Writes to etcd are resumed only after that change is applied, so etcd and
 // muster never accept writes at the same time.
-func (m *Migrator) failFinish(ctx context.Context, r *record.Record, why string) error {
+func (m *Migrator) failFinish(ctx context.Context, r *migrationstate.Record, why string) error {
 	m.Log.Warn("the migration can't be finished", "err", why)
-	return m.propose(ctx, r, record.Step{Control: &record.Control{Phase: record.Following, Source: r.Source, Stopped: r.Stopped, Failure: why}})
+	return m.propose(ctx, r, migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Following, Source: r.Source, Stopped: r.Stopped, Failure: why}})
 }
 
 // resumeWrites clears the alarm that stops writes to etcd, and notes this in the
@@ -222,5 +222,5 @@ func (s *session) resumeWrites(ctx context.Context) error {
 	}
 	next := s.began.Control
 	next.Stopped = false
-	return s.apply(ctx, record.Step{Control: &next})
+	return s.apply(ctx, migrationstate.Step{Control: &next})
 }

@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // poll periodically copies etcd's leases, users, roles and compactions, and compares
@@ -77,7 +77,7 @@ func (s *session) synchronize(ctx context.Context, last bool) error {
 func (s *session) compare(ctx context.Context) error {
 	err := s.compared.advance(ctx)
 	if err == nil && s.compared.equalAt != s.Store.Migration().Compared {
-		err = s.apply(ctx, record.Step{Compared: &s.compared.equalAt})
+		err = s.apply(ctx, migrationstate.Step{Compared: &s.compared.equalAt})
 	}
 	if err == nil {
 		s.verified.Store(s.source)
@@ -94,7 +94,7 @@ func (s *session) syncAuth(ctx context.Context, ifUnknown bool) error {
 	if err != nil || !changed {
 		return err
 	}
-	return s.withSnapshot(ctx, func(f *etcdsnap.File) error { return s.apply(ctx, record.Step{Auth: &f.Auth}) })
+	return s.withSnapshot(ctx, func(f *etcdsnap.File) error { return s.apply(ctx, migrationstate.Step{Auth: &f.Auth}) })
 }
 
 // syncCompaction compacts the local store up to etcd's compacted revision. No cheap
@@ -117,7 +117,7 @@ func (s *session) syncCompaction(ctx context.Context) error {
 	if low <= max(compacted, 1) {
 		return nil
 	}
-	return s.apply(ctx, record.Step{Compacted: low})
+	return s.apply(ctx, migrationstate.Step{Compacted: low})
 }
 
 // syncLeases adds and removes local leases to match those in etcd. If all is true, it
@@ -169,7 +169,7 @@ func (s *session) applyLeases(ctx context.Context, leases []etcdsnap.Lease, revo
 	const perStep = stepBytes / 128
 	for len(leases)+len(revoked) > 0 {
 		n, m := min(len(leases), perStep), min(len(revoked), perStep)
-		if err := s.apply(ctx, record.Step{Leases: leases[:n], Revoked: revoked[:m]}); err != nil {
+		if err := s.apply(ctx, migrationstate.Step{Leases: leases[:n], Revoked: revoked[:m]}); err != nil {
 			return err
 		}
 		leases, revoked = leases[n:], revoked[m:]

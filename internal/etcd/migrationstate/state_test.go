@@ -1,4 +1,4 @@
-package record
+package migrationstate
 
 import (
 	"bytes"
@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 )
 
 // FuzzDecode checks that a step that can be decoded has a stable encoding.

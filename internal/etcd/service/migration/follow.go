@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 const (
@@ -126,7 +126,7 @@ func (w *writer) write(ctx context.Context, changes []etcdsnap.Change, visible i
 			}
 			last = changes[n].Position()
 		}
-		step := record.Step{After: w.last, Changes: changes[:n]}
+		step := migrationstate.Step{After: w.last, Changes: changes[:n]}
 		if changes = changes[n:]; len(changes) == 0 {
 			step.Revision, visible = visible, 0
 		}

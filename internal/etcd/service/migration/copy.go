@@ -9,8 +9,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // withSnapshot downloads a snapshot of etcd to a temporary file, passes the file to the
@@ -69,7 +69,7 @@ func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	if err := s.applyLeases(ctx, f.Leases, nil); err != nil {
 		return err
 	}
-	return s.apply(ctx, record.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)})
+	return s.apply(ctx, migrationstate.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)})
 }
 
 // copyThrough copies puts and deletes from the snapshot f to the local store. It starts

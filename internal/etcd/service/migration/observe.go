@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/musterhq/muster/internal/migration/record"
-	"github.com/musterhq/muster/internal/storage/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 )
 
 // observeTime is how long after the switch the leader looks for changes in etcd, which
@@ -50,7 +50,7 @@ func (s *session) verifyFinal(ctx context.Context, f *etcdsnap.File) error {
 
 // checkUnchanged returns etcd's revision. The error wraps errDiffers if etcd has changed
 // since the switch of the finished migration r.
-func checkUnchanged(ctx context.Context, etcd *remote, r *record.Record) (int64, error) {
+func checkUnchanged(ctx context.Context, etcd *remote, r *migrationstate.Record) (int64, error) {
 	now, err := etcd.summary(ctx)
 	if err != nil {
 		return 0, err
@@ -62,9 +62,9 @@ func checkUnchanged(ctx context.Context, etcd *remote, r *record.Record) (int64,
 }
 
 // changeSinceSwitch says how now differs from the data at the switch, or returns "".
-func changeSinceSwitch(r *record.Record, now record.Summary) string {
+func changeSinceSwitch(r *migrationstate.Record, now migrationstate.Summary) string {
 	if r.Final.Revision == 0 { // an earlier release has recorded only the revision
-		return describeChange(record.Summary{Revision: r.Compared, Leases: now.Leases}, now)
+		return describeChange(migrationstate.Summary{Revision: r.Compared, Leases: now.Leases}, now)
 	}
 	return describeChange(r.Final, now)
 }
