@@ -1,8 +1,8 @@
 // Package released tests that programs, scripts and configurations that were
 // written for a release of muster go on working with today's.
 //
-//   - api/ uses everything that a release's packages export, with its types, so
-//     that it compiles only as long as programs written for that release do.
+//   - testdata lists everything that a release's packages export. TestReleasedAPI
+//     compares each listing with today's packages, using golang.org/x/exp/apidiff.
 //   - The examples of each release are compiled with today's library and run.
 //   - cmd/muster/testdata/released lists the commands, flags, variables,
 //     configuration keys and JSON fields; a test in cmd/muster looks for them.
