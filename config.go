@@ -139,7 +139,7 @@ type Config struct {
 	// have the same maximum size as questions. Default: all questions are refused.
 	//
 	// Members may run different releases. So a question should begin with a type tag, and
-	// Answer should refuse unknown types.
+	// Answer should refuse unknown types, as [RequestMux] does.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
 
 	// Network connects members. Default: TCP. Package mustertest has an in-memory network that

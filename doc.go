@@ -12,6 +12,9 @@
 //		Seeds:      []string{"10.0.0.1:2380", "10.0.0.2:2380", "10.0.0.3:2380"},
 //	}, statemachine.InMemory(&counter))
 //
+// Work that only the leader may do runs in [Node.Lead]. Members send each other requests with
+// [Node.Ask] and [RequestMux].
+//
 // Everything exported here is safe for concurrent use.
 //
 // A call that changes the cluster or its state has one of three outcomes: it happened (the

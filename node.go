@@ -30,7 +30,8 @@ func (n *Node) Ready(ctx context.Context) error {
 }
 
 // Propose replicates a command and returns the result of this member's state machine. It
-// may be called on any member. The caller must not change command afterwards.
+// may be called on any member. The caller must not change command afterwards. With a context
+// from [Node.Lead], the command is limited to that term.
 //
 // Errors: with ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull, ErrTooLarge and
 // ErrStopped the command was not applied and will not be. With ErrUnknownOutcome the outcome

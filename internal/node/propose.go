@@ -15,6 +15,7 @@ import (
 // proposal is a command whose caller waits for the result.
 type proposal struct {
 	cmd      []byte
+	term     uint64 // the only term in which cmd may be appended; 0: any
 	seq      uint64 // number of the command, set by the event loop; 0: not proposed
 	canceled bool   // the context ended before the event loop got the proposal; owned by the event loop
 	done     chan struct{}
@@ -67,10 +68,12 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 		return nil, ErrOverloaded
 	}
 	defer n.pending.Add(-size)
+	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
-		result, err := n.proposeOnce(ctx, cmd)
-		// A rejected command was not applied, so it is safe to propose it again.
-		if !errors.Is(err, errRejected) || ctx.Err() != nil {
+		result, err := n.proposeOnce(ctx, term, cmd)
+		// A rejected command was not applied, so it is safe to propose it again, unless it
+		// was meant for the term that has ended.
+		if !errors.Is(err, errRejected) || ctx.Err() != nil || term != 0 {
 			return result, err
 		}
 	}
@@ -80,9 +83,9 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 // was not applied and never will be.
 var errRejected = fmt.Errorf("%w: leadership moved", ErrNotLeader)
 
-func (n *Node) proposeOnce(ctx context.Context, cmd []byte) (statemachine.Result, error) {
+func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte) (statemachine.Result, error) {
 	p := n.proposals.get()
-	p.cmd, p.traced = cmd, n.tracedRequest(ctx)
+	p.cmd, p.term, p.traced = cmd, term, n.tracedRequest(ctx)
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
 		return nil, n.stoppedErr()
 	}
@@ -133,7 +136,11 @@ func (n *Node) propose(ps []*proposal) {
 		return
 	}
 	for _, p := range ps {
-		if !p.canceled {
+		switch {
+		case p.canceled:
+		case p.term != 0:
+			p.seq = n.m.ProposeInTerm(p.term, p.cmd)
+		default:
 			p.seq = n.m.Propose(p.cmd)
 		}
 	}

@@ -44,7 +44,7 @@ func (r *Replica) updateLeader(rd raft.Ready) {
 	if was.RaftState == raft.StateLeader && r.termStart == 0 {
 		r.peers.why = nil
 		r.abandonChanges()
-		r.rejectForwarded()
+		r.rejectWaiting(r.needsLeadership) // before flush can forward them
 	}
 	if was.Lead != now.Lead || now.Lead != raft.None {
 		lead := cluster.NodeID(now.Lead)

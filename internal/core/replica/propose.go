@@ -23,8 +23,9 @@ type proposals struct {
 }
 
 type proposal struct {
-	id  wire.RequestID
-	cmd []byte
+	id     wire.RequestID
+	cmd    []byte
+	fenced bool // see ProposeInTerm
 }
 
 // Propose queues a command and returns its number. The caller must not change cmd
@@ -33,8 +34,19 @@ func (r *Replica) Propose(cmd []byte) uint64 {
 	p := &r.proposals
 	seq := p.next
 	p.next++
-	p.waiting = append(p.waiting, proposal{wire.RequestID{Origin: r.cfg.Self.ID, Seq: seq}, cmd})
+	p.waiting = append(p.waiting, proposal{id: wire.RequestID{Origin: r.cfg.Self.ID, Seq: seq}, cmd: cmd})
 	p.bytes += int64(len(cmd))
+	return seq
+}
+
+// ProposeInTerm is like Propose, but the command is dropped unless this member appends it
+// to its log as the leader of the given term.
+func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
+	seq := r.Propose(cmd)
+	r.proposals.waiting[len(r.proposals.waiting)-1].fenced = true
+	if r.termStart == 0 || r.basic.GetTerm() != term {
+		r.rejectWaiting(func(w proposal) bool { return w.fenced && w.id.Seq == seq })
+	}
 	return seq
 }
 
@@ -91,7 +103,7 @@ func (r *Replica) HandleForward(from cluster.NodeID, f wire.Forward) {
 	}
 	id := f.First
 	for _, c := range f.Cmds {
-		p.waiting = append(p.waiting, proposal{id, c})
+		p.waiting = append(p.waiting, proposal{id: id, cmd: c})
 		p.bytes += int64(len(c))
 		id.Seq++
 	}
@@ -109,16 +121,23 @@ func (r *Replica) HandleReject(x wire.ForwardReject) {
 	}
 }
 
-// rejectForwarded rejects the waiting commands of followers when this member stops
-// leading.
-func (r *Replica) rejectForwarded() {
+// needsLeadership reports whether only this member, as the leader, may propose w. Other
+// commands are forwarded to the next leader.
+func (r *Replica) needsLeadership(w proposal) bool { return w.fenced || w.id.Origin != r.cfg.Self.ID }
+
+// rejectWaiting removes the waiting commands that match, and tells their members.
+func (r *Replica) rejectWaiting(match func(proposal) bool) {
 	p := &r.proposals
 	p.waiting = slices.DeleteFunc(p.waiting, func(w proposal) bool {
-		if w.id.Origin == r.cfg.Self.ID {
+		if !match(w) {
 			return false
 		}
 		p.bytes -= int64(len(w.cmd))
-		r.reject(w.id, 1, false)
+		if w.id.Origin == r.cfg.Self.ID {
+			r.out.Dropped = append(r.out.Dropped, Dropped{First: w.id.Seq, Count: 1})
+		} else {
+			r.reject(w.id, 1, false)
+		}
 		return true
 	})
 }

@@ -416,3 +416,34 @@ func TestForwardToTheNewLeader(t *testing.T) {
 		t.Fatalf("forwarded: %v", out)
 	}
 }
+
+// A fenced command that reached the next leader could overwrite that leader's decisions.
+func TestFencedCommandIsNeverForwarded(t *testing.T) {
+	w := newWorld(t, 7, 3, 3)
+	l := w.elect(1)
+	_, term := l.rep.Leader()
+	propose := func() wire.RequestID {
+		id := wire.RequestID{Origin: l.self.ID, Seq: l.rep.ProposeInTerm(term, []byte("fenced"))}
+		l.drain()
+		w.settle()
+		return id
+	}
+	inTime := propose()
+	l.rep.appends = 2 // the log is busy
+	waiting := propose()
+	l.rep.appends = 0
+	l.rep.raft.TransferLeader(3)
+	w.elect(3)
+	asFollower := propose()
+	w.elect(1)
+	inLaterTerm := propose()
+
+	if w.truth.requests[inTime] == 0 {
+		t.Error("the command of the current leader is not in the log")
+	}
+	for _, id := range []wire.RequestID{waiting, asFollower, inLaterTerm} {
+		if w.truth.requests[id] != 0 || !slices.Contains(l.seen.dropped, Dropped{First: id.Seq, Count: 1}) {
+			t.Errorf("command %d: in the log %v, dropped %v", id.Seq, w.truth.requests, l.seen.dropped)
+		}
+	}
+}

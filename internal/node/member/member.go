@@ -207,6 +207,9 @@ func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
 func (m *Member) Membership() cluster.Membership   { return m.membership() }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
 
+// ProposeInTerm calls [replica.Replica.ProposeInTerm].
+func (m *Member) ProposeInTerm(term uint64, cmd []byte) uint64 { return m.rep.ProposeInTerm(term, cmd) }
+
 // Read begins a linearizable read and returns a number that identifies it.
 // [Watcher.ReadDone] receives that number when the read may proceed. [Member.InCluster]
 // must be true.

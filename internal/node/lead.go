@@ -1,0 +1,48 @@
+package node
+
+import (
+	"context"
+	"sync"
+
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// termKey is the key under which a context holds the term that its proposals are limited to.
+// It names the node, because a program may pass the context to a node of another cluster.
+type termKey struct{ node *Node }
+
+// Lead calls work once in each term in which this node leads; see muster.Node.Lead.
+func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error {
+	var last, term uint64
+	for {
+		if err := n.wait(ctx, func(v *member.View) bool { term = ledTerm(v); return term > last }); err != nil {
+			return err
+		}
+		n.leadTerm(ctx, term, work)
+		last = term
+	}
+}
+
+// ledTerm returns the term in which the node leads, or 0.
+func ledTerm(v *member.View) uint64 {
+	if v.Status.Leader == 0 || v.Status.Leader != v.Status.Self.ID {
+		return 0
+	}
+	return v.Status.Term
+}
+
+func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Context, uint64)) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, termKey{n}, term))
+	defer cancel()
+	watching.Go(func() {
+		defer cancel()
+		_ = n.wait(ctx, func(v *member.View) bool { return ledTerm(v) != term }) // an error ends the work too
+	})
+	// A new leader may not have applied all that its predecessor has committed. Work that
+	// began earlier would decide from an old state.
+	if _, err := n.ReadIndex(ctx); err == nil && ctx.Err() == nil {
+		work(ctx, term)
+	}
+}
