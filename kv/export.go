@@ -44,7 +44,7 @@ func (s *Store) MkdirTemp() (string, error) {
 
 // Export copies everything that was applied before the call to a temporary file, without
 // blocking writes. Concurrent calls run one after the other. From time to time it calls
-// progress with a percentage. The caller must close the Export.
+// progress, which may be nil, with a percentage. The caller must close the Export.
 //
 // Export needs up to three times the size of all keys and values in Options.TempDir. If
 // less is free, it writes nothing and returns an error that wraps ENOSPC.
@@ -87,7 +87,11 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 	defer func() { err = errors.Join(err, w.Close()) }()
 	var exported etcdsnap.State
 	var total, size, added int64
-	report := func(written int64) { progress(int(min(100, 50*(added+written)/max(total, 1)))) }
+	report := func(written int64) {
+		if progress != nil {
+			progress(int(min(100, 50*(added+written)/max(total, 1))))
+		}
+	}
 	err = s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
 		if exported, err = exportState(sn, st); err != nil {
 			return err

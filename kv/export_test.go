@@ -44,7 +44,7 @@ func importFile(t *testing.T, path string, opt FoundingOptions) *driver {
 // describeExport returns the state and all changes in an export of the store.
 func describeExport(t *testing.T, s *Store) string {
 	t.Helper()
-	f, err := etcdsnap.Open(exportFile(t, s))
+	f, err := etcdsnap.Open(t.Context(), exportFile(t, s))
 	must(t, err)
 	changes, err := f.Changes(etcdsnap.Position{}, 1<<30)
 	must(t, err)

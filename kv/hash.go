@@ -183,10 +183,9 @@ func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader, spaces
 // eachEntry visits the entries of a database with lower <= key < upper, until visit fails
 // or ctx ends. visit must move the iterator forward.
 func eachEntry(ctx context.Context, r pebble.Reader, lower, upper []byte, visit func(*pebble.Iterator) error) error {
-	n := 0
 	return mvcc.VisitEntries(r, lower, upper, func(it *pebble.Iterator) (bool, error) {
-		if n++; n%1024 == 0 && ctx.Err() != nil {
-			return false, ctx.Err()
+		if err := ctx.Err(); err != nil {
+			return false, err
 		}
 		return true, visit(it)
 	})

@@ -16,12 +16,12 @@ import (
 
 // Import converts a file in etcd's format to a snapshot of a store in the empty directory
 // dir, for [PrepareFounding] and [InspectImage]. It does not verify the file's checksum.
-// From time to time it calls progress with a percentage.
+// From time to time it calls progress, which may be nil, with a percentage.
 //
 // If dir has less free space than the size of the file, Import writes nothing and returns
 // an error that wraps ENOSPC.
 func Import(ctx context.Context, file, dir string, progress func(percent int)) error {
-	f, err := etcdsnap.Open(file)
+	f, err := etcdsnap.Open(ctx, file)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,9 @@ func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, p
 	}
 	var last etcdsnap.Position
 	for size, count := int64(0), int64(0); ; size += importBatchBytes {
-		progress(int(min(99, 100*count/f.Entries)))
+		if progress != nil {
+			progress(int(min(99, 100*count/f.Entries)))
+		}
 		changes, err := f.Changes(last, importBatchBytes)
 		if err != nil {
 			return err

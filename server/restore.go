@@ -1,19 +1,11 @@
 package server
 
 import (
-	"bufio"
 	"context"
-	"crypto/sha256"
-	"errors"
-	"fmt"
 	"os"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/etcd/backup"
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
-	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
 )
 
 // RestoreOptions configures [Restore]. The zero value is valid.
@@ -36,43 +28,16 @@ type RestoreOptions struct {
 // The snapshot is a file that Maintenance.Snapshot of muster or of etcd 3.4 to 3.7 has
 // sent. See [muster.Restore].
 func Restore(file, dir string, opt RestoreOptions) (muster.Restoration, error) {
-	sum := sha256.New()
-	err := readSnapshot(file, func(r *bufio.Reader) error {
-		_, err := r.WriteTo(sum)
-		return err
-	})
+	f, err := os.Open(file)
 	if err != nil {
 		return muster.Restoration{}, err
 	}
-	node := muster.RestoreOptions{
-		Name: opt.Name, Cluster: opt.Cluster, Seeds: opt.Seeds,
-		// Pebble's files differ between two restores, but the state depends only on these.
-		Source: fmt.Sprintf("%x %d %t", sum.Sum(nil), opt.BumpRevision, opt.MarkCompacted),
-	}
-	return muster.Restore(dir, node, func(image string) (uint64, error) {
-		if err := extractSnapshot(context.Background(), file, image, opt); err != nil {
-			return 0, err
-		}
-		return kv.PrepareFounding(vfs.Default, image, kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted, KeepAlarms: true})
-	})
-}
-
-// extractSnapshot converts a snapshot file to the files of a store in dir.
-func extractSnapshot(ctx context.Context, file, dir string, opt RestoreOptions) error {
-	if opt.Progress == nil {
-		opt.Progress = func(int) {}
-	}
-	return readSnapshot(file, func(r *bufio.Reader) error {
-		if backup.Detect(r) {
-			_, err := backup.Extract(r, vfs.Default, dir)
-			return err
-		}
-		if !opt.SkipHashCheck {
-			if err := etcdsnap.Verify(file); err != nil {
-				return err
-			}
-		}
-		return kv.Import(ctx, file, dir, opt.Progress)
+	defer f.Close()
+	return snapshot.Restore(context.Background(), f, dir, snapshot.RestoreOptions{
+		Options:       snapshot.Options{SkipHashCheck: opt.SkipHashCheck, Progress: opt.Progress},
+		Node:          muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Seeds: opt.Seeds},
+		BumpRevision:  opt.BumpRevision,
+		MarkCompacted: opt.MarkCompacted,
 	})
 }
 
@@ -89,48 +54,27 @@ type SnapshotStatus struct {
 // InspectSnapshot verifies a snapshot and describes its content. It extracts the
 // snapshot to a temporary directory (TMPDIR), which needs as much space as the file.
 func InspectSnapshot(ctx context.Context, file string) (s SnapshotStatus, err error) {
-	dir, err := os.MkdirTemp("", "muster-snapshot-")
+	f, err := os.Open(file)
 	if err != nil {
 		return s, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := extractSnapshot(ctx, file, dir, RestoreOptions{}); err != nil {
-		return s, err
-	}
-	info, err := kv.InspectImage(ctx, vfs.Default, dir)
-	if err != nil {
-		return s, fmt.Errorf("%s: %w", file, err)
-	}
-	st, err := os.Stat(file)
+	defer f.Close()
+	info, err := snapshot.Describe(ctx, f, snapshot.Options{})
 	if err != nil {
 		return s, err
 	}
 	return SnapshotStatus{
 		Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
-		Keys: info.Keys, Versions: info.Versions, Bytes: st.Size(),
+		Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
 	}, nil
 }
 
 // VerifySnapshot reads a whole snapshot and verifies its checksums.
 func VerifySnapshot(file string) error {
-	return readSnapshot(file, func(r *bufio.Reader) error {
-		if backup.Detect(r) {
-			_, err := backup.Verify(r)
-			return err
-		}
-		return etcdsnap.Verify(file)
-	})
-}
-
-// readSnapshot calls read with the open file, and adds the file's name to its error.
-func readSnapshot(file string, read func(*bufio.Reader) error) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := read(bufio.NewReaderSize(f, 1<<20)); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
-	}
-	return nil
+	return snapshot.Verify(context.Background(), f)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
 )
@@ -72,12 +72,11 @@ func (a *app) saveSnapshot(ctx, dialCtx context.Context, s *session, file string
 		}
 	}()
 	progress := a.newProgress()
-	n, err = etcdsnap.Download(ctx, conn, part, func(step string, percent int) { progress("%s the snapshot: %d %%", step, percent) })
+	n, err = snapshot.Download(ctx, conn, part, func(step string, percent int) {
+		progress("%s the snapshot: %d %%", step, percent)
+	})
 	if err != nil {
 		return n, client.ReadError(err)
-	}
-	if err := server.VerifySnapshot(part); err != nil {
-		return n, err
 	}
 	if err := os.Rename(part, file); err != nil {
 		return n, err

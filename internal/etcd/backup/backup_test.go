@@ -11,6 +11,8 @@ import (
 	"testing/iotest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 )
 
 func image(t testing.TB) (*Image, vfs.FS) {
@@ -66,18 +68,15 @@ func TestThereAndBack(t *testing.T) {
 func TestDamageIsSeen(t *testing.T) {
 	i, _ := image(t)
 	b := whole(t, i)
-	for at := 0; at < len(b); at += 1 + at/40 {
+	for at := 0; at < len(b)-blockLen-sha256.Size; at += 1 + at/40 { // package snapshot checks the end
 		bad := bytes.Clone(b)
 		bad[at] ^= 0x10
 		if _, err := Verify(bytes.NewReader(bad)); err == nil {
 			t.Fatalf("byte %d of %d was changed, and nobody sees it", at, len(b))
 		}
-		if _, err := Verify(bytes.NewReader(b[:at])); !errors.Is(err, ErrDamaged) {
+		if _, err := Verify(bytes.NewReader(b[:at])); !errors.Is(err, etcdsnap.ErrDamaged) {
 			t.Fatalf("cut off at byte %d of %d: %v", at, len(b), err)
 		}
-	}
-	if _, err := Verify(bytes.NewReader(append(b, 0))); !errors.Is(err, ErrDamaged) {
-		t.Errorf("a byte too many: %v", err)
 	}
 }
 
@@ -95,10 +94,10 @@ func TestReadersAndWriters(t *testing.T) {
 	if _, err := read(bytes.NewReader(b), func(File) (io.WriteCloser, error) { return spoiler{}, nil }); err != nil {
 		t.Errorf("written to files that change what they are given: %v", err)
 	}
-	for _, at := range []int{3, 100, len(b) / 2, len(b) - 1, len(b)} {
+	for _, at := range []int{3, 100, len(b) / 2} {
 		broken := errors.New("broken")
 		r := io.MultiReader(bytes.NewReader(b[:at]), iotest.ErrReader(broken))
-		if _, err := Verify(r); !errors.Is(err, broken) || errors.Is(err, ErrDamaged) {
+		if _, err := Verify(r); !errors.Is(err, broken) || errors.Is(err, etcdsnap.ErrDamaged) {
 			t.Errorf("the reader breaks at byte %d: %v", at, err)
 		}
 	}
@@ -108,7 +107,7 @@ func TestReadersAndWriters(t *testing.T) {
 func TestPathsStayBelow(t *testing.T) {
 	for _, p := range []string{"../a", "/a", "a/../../b", "", ".", "a//b", `a\b`} {
 		h := Header{Version: version, Files: []File{{Path: p}}}
-		if err := h.check(); !errors.Is(err, ErrDamaged) {
+		if err := h.check(); !errors.Is(err, etcdsnap.ErrDamaged) {
 			t.Errorf("%q: %v", p, err)
 		}
 	}

@@ -2,7 +2,7 @@
 // contains a directory with a snapshot of the state machine. Later releases save
 // snapshots in etcd's format (package etcdsnap), and restore both.
 //
-// Snapshots that members send to each other are in package snapshot.
+// Package snapshot verifies the SHA-256 at the end of the file.
 //
 // # Format
 //

@@ -1,21 +1,18 @@
 package backup
 
 import (
-	"bufio"
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"path"
 	"path/filepath"
 	"strings"
-)
 
-// ErrDamaged means that a file is not a complete backup. The error message says where the
-// damage is.
-var ErrDamaged = errors.New("damaged backup")
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+)
 
 // Header describes the contents of a backup.
 type Header struct {
@@ -40,7 +37,6 @@ const (
 	maxHeader  = 64 << 20
 	maxTotal   = 1 << 50 // bytes in all files together
 	crcLen     = 4
-	SumLen     = 32 // of the SHA-256 at the end
 	bufferSize = 64 << 10
 )
 
@@ -78,35 +74,32 @@ func (h *Header) encode() ([]byte, error) {
 	return append(out, body...), nil
 }
 
-// Detect reports whether r starts like a backup. It consumes nothing.
-func Detect(r *bufio.Reader) bool {
-	start, _ := r.Peek(len(magic))
-	return string(start) == magic
-}
+// Detect reports whether a file that begins with start looks like a backup.
+func Detect(start []byte) bool { return bytes.HasPrefix(start, []byte(magic)) }
 
-// readHeader reads the header and returns how many bytes it has read.
-func readHeader(r io.Reader) (h Header, n int, err error) {
+func readHeader(r io.Reader) (h Header, err error) {
 	head := make([]byte, headLen)
-	if _, err := io.ReadFull(r, head); err != nil && !ends(err) {
-		return h, 0, err
-	} else if err != nil || string(head[:len(magic)]) != magic {
-		return h, 0, fmt.Errorf("%w: it is not a snapshot of muster", ErrDamaged)
+	if _, err := io.ReadFull(r, head); err != nil {
+		return h, cut(err, "in its header")
+	}
+	if !Detect(head) {
+		return h, etcdsnap.Damaged("it is not a snapshot of muster")
 	}
 	length := binary.LittleEndian.Uint32(head[len(magic):])
 	if length > maxHeader {
-		return h, 0, fmt.Errorf("%w: a header of %d bytes", ErrDamaged, length)
+		return h, etcdsnap.Damaged("a header of %d bytes", length)
 	}
 	body := make([]byte, length)
 	if _, err := io.ReadFull(r, body); err != nil {
-		return h, 0, cut(err, "in its header")
+		return h, cut(err, "in its header")
 	}
 	if checksum(body) != binary.LittleEndian.Uint32(head[len(magic)+4:]) {
-		return h, 0, fmt.Errorf("%w: the checksum of its header does not match", ErrDamaged)
+		return h, etcdsnap.Damaged("the checksum of its header does not match")
 	}
 	if err := json.Unmarshal(body, &h); err != nil {
-		return h, 0, fmt.Errorf("%w: header: %w", ErrDamaged, err)
+		return h, etcdsnap.Damaged("header: %v", err)
 	}
-	return h, headLen + len(body), h.check()
+	return h, h.check()
 }
 
 func (h *Header) check() error {
@@ -116,9 +109,10 @@ func (h *Header) check() error {
 	var total int64
 	seen := map[string]bool{}
 	for _, f := range h.Files {
-		bad := f.Path == "." || path.Clean(f.Path) != f.Path || strings.ContainsAny(f.Path, "\\:\x00") || !filepath.IsLocal(filepath.FromSlash(f.Path))
+		bad := f.Path == "." || path.Clean(f.Path) != f.Path || strings.ContainsAny(f.Path, "\\:\x00") ||
+			!filepath.IsLocal(filepath.FromSlash(f.Path))
 		if bad || seen[f.Path] || f.Size < 0 || f.Size > maxTotal-total {
-			return fmt.Errorf("%w: the header lists an invalid file %.80q of %d bytes", ErrDamaged, f.Path, f.Size)
+			return etcdsnap.Damaged("the header lists an invalid file %.80q of %d bytes", f.Path, f.Size)
 		}
 		seen[f.Path] = true
 		total += f.Size

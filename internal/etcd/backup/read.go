@@ -1,26 +1,25 @@
 package backup
 
 import (
-	"bytes"
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 )
 
-// Verify reads a whole backup and verifies its checksums. It returns [ErrDamaged] or
-// an error of r.
+// Verify reads a backup up to the end of its last file, and verifies the checksums of the
+// header and the files. It returns [etcdsnap.ErrDamaged] or an error of r.
 func Verify(r io.Reader) (Header, error) {
 	return read(r, func(File) (io.WriteCloser, error) { return nopCloser{io.Discard}, nil })
 }
 
 // Extract writes the files of a backup into dir, which must be empty, and verifies their
 // checksums. On return the files are synced, but dir itself is not. After an error, dir
-// may hold some of the files. The errors are [ErrDamaged], and those of r and fs.
+// may hold some of the files. The errors are those of Verify and of fs.
 func Extract(r io.Reader, fs vfs.FS, dir string) (Header, error) {
 	return read(r, func(f File) (io.WriteCloser, error) {
 		name := fs.PathJoin(dir, f.Path)
@@ -45,39 +44,18 @@ type nopCloser struct{ io.Writer }
 func (nopCloser) Close() error { return nil }
 
 func read(r io.Reader, create func(File) (io.WriteCloser, error)) (Header, error) {
-	sum := sha256.New()
-	in := io.TeeReader(r, sum)
-	h, n, err := readHeader(in)
+	h, err := readHeader(r)
 	if err != nil {
 		return h, err
 	}
-	rest := h.sizeAfter(n) - int64(n)
 	for _, f := range h.Files {
 		out, err := create(f)
 		if err != nil {
 			return h, err
 		}
-		if err := errors.Join(readFile(in, f, out), out.Close()); err != nil {
+		if err := errors.Join(readFile(r, f, out), out.Close()); err != nil {
 			return h, err
 		}
-		rest -= f.Size + crcLen
-	}
-	if _, err := io.CopyN(io.Discard, in, rest); err != nil {
-		return h, cut(err, "before its end")
-	}
-	want := sum.Sum(nil)
-	got := make([]byte, SumLen)
-	if _, err := io.ReadFull(r, got); err != nil {
-		return h, cut(err, "in its checksum")
-	}
-	if !bytes.Equal(got, want) {
-		return h, fmt.Errorf("%w: its checksum is %x, not %x", ErrDamaged, want, got)
-	}
-	switch n, err := io.ReadFull(r, got[:1]); {
-	case n > 0:
-		return h, fmt.Errorf("%w: there is unexpected data after its end", ErrDamaged)
-	case err != io.EOF:
-		return h, err
 	}
 	return h, nil
 }
@@ -93,19 +71,16 @@ func readFile(in io.Reader, f File, out io.Writer) error {
 		return cut(err, "after "+f.Path)
 	}
 	if binary.LittleEndian.Uint32(want[:]) != sum.Sum32() {
-		return fmt.Errorf("%w: %s has changed since it was written", ErrDamaged, f.Path)
+		return etcdsnap.Damaged("%s has changed since it was written", f.Path)
 	}
 	return nil
 }
 
-// ends reports whether a read failed because the data ended.
-func ends(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
-
 // cut converts an EOF error to ErrDamaged, and returns other errors unchanged. where
 // describes the position in the backup, for the error message.
 func cut(err error, where string) error {
-	if ends(err) {
-		return fmt.Errorf("%w: it ends %s", ErrDamaged, where)
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return etcdsnap.Damaged("it ends %s", where)
 	}
 	return err
 }

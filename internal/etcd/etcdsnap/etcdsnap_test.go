@@ -3,7 +3,7 @@ package etcdsnap
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -53,7 +53,7 @@ func sample(t *testing.T) (path string, st State, changes []Change) {
 }
 
 func readAll(path string) (st State, all []Change, err error) {
-	f, err := Open(path)
+	f, err := Open(context.Background(), path)
 	if err != nil {
 		return st, nil, err
 	}
@@ -79,34 +79,11 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-func TestVerify(t *testing.T) {
-	path, _, _ := sample(t)
-	db, err := os.ReadFile(path)
-	must(t, err)
-	sum := sha256.Sum256(db)
-	for name, c := range map[string]struct {
-		file []byte
-		want error
-	}{
-		"complete":       {append(bytes.Clone(db), sum[:]...), nil},
-		"wrong checksum": {append(bytes.Clone(db), make([]byte, 32)...), ErrDamaged},
-		"no checksum":    {db, ErrNoChecksum},
-		"truncated":      {db[:10_001], ErrDamaged},
-		"empty":          {nil, ErrForeign},
-		"text":           {bytes.Repeat([]byte("text"), 1024), ErrForeign},
-	} {
-		must(t, os.WriteFile(path, c.file, 0o600))
-		if err := Verify(path); !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, want %v", name, err, c.want)
-		}
-	}
-}
-
 func TestOpenNamesTheCause(t *testing.T) {
 	path, _, _ := sample(t)
 	expect := func(want string) {
 		t.Helper()
-		if _, err := Open(path); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Open(context.Background(), path); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

@@ -1,7 +1,6 @@
-// Package etcdsnap reads and writes snapshot files in etcd's format.
+// Package etcdsnap reads and writes the database in a snapshot file of etcd's format.
 //
-// A snapshot is a bbolt database, followed by its SHA-256. The database has these
-// buckets; see server/storage/schema in etcd:
+// It is a bbolt database with these buckets; see server/storage/schema in etcd:
 //
 //	key        revision, with a 't' for a delete → mvccpb.KeyValue
 //	meta       compacted revision, storage version

@@ -3,9 +3,12 @@ package etcdsnap
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -30,16 +33,26 @@ type File struct {
 }
 
 // Open reads the state of a snapshot, or of the database of a stopped etcd. It does not
-// check the SHA-256; see [Verify].
-func Open(path string) (*File, error) {
-	raw, size, err := openFile(path)
+// check the SHA-256; package snapshot does.
+func Open(ctx context.Context, path string) (*File, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, errors.New("a snapshot must be a regular file; in etcd's data directory it is member/snap/db")
+	}
+	raw, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer raw.Close()
-	f := &File{Size: size, path: path}
+	if start, err := io.ReadAll(io.LimitReader(raw, 512)); !Detect(start) {
+		return nil, cmp.Or(err, ErrForeign)
+	}
+	f := &File{Size: info.Size(), path: path}
 	return f, f.view(func(tx *bolt.Tx) error {
-		if f.Entries, err = checkPages(tx, raw, size); err != nil {
+		if f.Entries, err = checkPages(ctx, tx, raw, f.Size); err != nil {
 			return err
 		}
 		if tx.Bucket([]byte(keyBucket)) == nil || tx.Bucket([]byte(metaBucket)) == nil {
@@ -55,7 +68,7 @@ func (f *File) view(read func(*bolt.Tx) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if cause := recover(); cause != nil {
-			err = damaged("the database can't be read: %v", cause)
+			err = Damaged("the database can't be read: %v", cause)
 		}
 	}()
 	db, err := bolt.Open(f.path, 0, &bolt.Options{ReadOnly: true, Timeout: time.Second})
@@ -63,7 +76,7 @@ func (f *File) view(read func(*bolt.Tx) error) (err error) {
 		return errors.New("a running etcd has locked the file; stop etcd, or use `etcdctl snapshot save`")
 	}
 	if err != nil {
-		return damaged("the database can't be opened: %v", err)
+		return Damaged("the database can't be opened: %v", err)
 	}
 	defer db.Close()
 	return db.View(read)
@@ -86,7 +99,7 @@ func (st *State) readRevisions(tx *bolt.Tx) error {
 		if p, _, ok := parsePosition(b); ok {
 			revisions[i] = p.Revision
 		} else if b != nil {
-			return damaged("invalid revision %.20x", b)
+			return Damaged("invalid revision %.20x", b)
 		}
 	}
 	st.Compacted = max(revisions[1], revisions[2])
@@ -140,7 +153,7 @@ func get(tx *bolt.Tx, bucket, key string) []byte {
 func each(tx *bolt.Tx, bucket string, decode func(key, value []byte) error) error {
 	if b := tx.Bucket([]byte(bucket)); b != nil {
 		if err := b.ForEach(decode); err != nil {
-			return damaged("invalid entry in the bucket %q: %v", bucket, err)
+			return Damaged("invalid entry in the bucket %q: %v", bucket, err)
 		}
 	}
 	return nil
@@ -164,7 +177,7 @@ func (f *File) Changes(after Position, maxBytes int) (changes []Change, err erro
 				c.ModRevision = p.Revision
 			}
 			if !ok || !c.Valid() || c.Deleted() != deleted || c.ModRevision != p.Revision {
-				return damaged("invalid change of a key after revision %d", after.Revision)
+				return Damaged("invalid change of a key after revision %d", after.Revision)
 			}
 			changes, after = append(changes, c), p
 			maxBytes -= len(value) + changeOverhead

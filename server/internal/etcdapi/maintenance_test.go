@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -24,6 +25,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
 )
 
 func put(t testing.TB, c *clientv3.Client, key, value string) error {
@@ -214,10 +216,10 @@ func TestSnapshot(t *testing.T) {
 		t.Fatalf("a snapshot of %d bytes, version %q, %v", len(file), resp.Version, err)
 	}
 	path := filepath.Join(t.TempDir(), "snapshot")
-	if err := errors.Join(os.WriteFile(path, file, 0o600), etcdsnap.Verify(path)); err != nil {
+	if err := errors.Join(os.WriteFile(path, file, 0o600), snapshot.Verify(ctx, bytes.NewReader(file))); err != nil {
 		t.Fatal(err)
 	}
-	if h, err := etcdsnap.Open(path); err != nil || h.Revision != 41 {
+	if h, err := etcdsnap.Open(ctx, path); err != nil || h.Revision != 41 {
 		t.Errorf("the snapshot: %+v, %v", h, err)
 	}
 

@@ -2,10 +2,6 @@ package etcdapi
 
 import (
 	"bytes"
-	"context"
-	"crypto/sha256"
-	"hash"
-	"io"
 	"slices"
 	"time"
 
@@ -16,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/storage/diskio"
 )
 
@@ -49,46 +45,39 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 	select {
 	case s.snapshots <- struct{}{}:
 	default:
-		return status.Errorf(codes.ResourceExhausted, "muster: %d snapshots are being sent by this member already: try again when one is done, or ask another member", maxSnapshots)
+		return status.Errorf(codes.ResourceExhausted,
+			"muster: %d snapshots are being sent by this member already: try again when one is done, or ask another member", maxSnapshots)
 	}
 	timeout := s.snapshotTimeout
-	w := &snapshotWriter{ctx: out.Context(), out: out, sum: sha256.New(), limit: s.snapshotLimit, timeout: timeout, timer: time.NewTimer(timeout)}
+	w := &snapshotWriter{out: out, limit: s.snapshotLimit, timeout: timeout, timer: time.NewTimer(timeout)}
 	w.timer.Stop() // it runs while a message is sent
 	done := make(chan error, 1)
 	go func() { // ends with the stream, which gRPC ends when this method returns
 		defer func() { <-s.snapshots }()
-		done <- s.sendSnapshot(w)
+		opt := snapshot.SaveOptions{Prepared: func(size int64) { w.left = size }}
+		if len(metadata.ValueFromIncomingContext(out.Context(), snapshot.ProgressKey)) > 0 {
+			opt.Progress = w.sendProgress
+		}
+		done <- snapshot.Save(out.Context(), w, s.cfg.Store, opt)
 	}()
 	select {
 	case err := <-done:
+		if diskio.IsFull(err) {
+			return status.Errorf(codes.ResourceExhausted,
+				"muster: the member can't prepare a snapshot: %v; free some space, or start it with --snapshot-temp-dir", err)
+		}
 		return s.toGRPC(err)
 	case <-w.timer.C:
-		return status.Errorf(codes.DeadlineExceeded, "muster: the snapshot was aborted, because its client has received nothing for %s", timeout)
+		return status.Errorf(codes.DeadlineExceeded,
+			"muster: the snapshot was aborted, because its client has received nothing for %s", timeout)
 	}
-}
-
-func (s *maintenanceService) sendSnapshot(w *snapshotWriter) error {
-	file, err := s.cfg.Store.Export(w.ctx, w.progress())
-	if diskio.IsFull(err) {
-		return status.Errorf(codes.ResourceExhausted, "muster: the member can't prepare a snapshot: %v; free some space, or start it with --snapshot-temp-dir", err)
-	}
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	w.left = file.Size
-	if _, err := io.CopyBuffer(w, file, make([]byte, snapshotChunk)); err != nil {
-		return err
-	}
-	return w.send(&pb.SnapshotResponse{Blob: w.sum.Sum(nil), Version: storageVersion})
 }
 
 // snapshotWriter sends everything that is written to it to the client.
 type snapshotWriter struct {
-	ctx     context.Context
 	out     grpc.ServerStreamingServer[pb.SnapshotResponse]
-	sum     hash.Hash
 	left    int64 // bytes that are not sent yet
+	percent int   // the progress that was sent last
 	limit   *rate.Limiter
 	timeout time.Duration
 	timer   *time.Timer
@@ -100,15 +89,11 @@ func (w *snapshotWriter) send(m *pb.SnapshotResponse) error {
 	return w.out.Send(m)
 }
 
-// progress returns a function that reports how much of the snapshot is prepared, if the
-// client has asked for that.
-func (w *snapshotWriter) progress() func(percent int) {
-	wanted, last := len(metadata.ValueFromIncomingContext(w.ctx, etcdsnap.ProgressKey)) > 0, 0
-	return func(percent int) {
-		if wanted && percent > last && percent < 100 {
-			last = percent
-			_ = w.send(&pb.SnapshotResponse{RemainingBytes: uint64(100 - percent)}) // after an error, w.ctx ends
-		}
+// sendProgress tells the client how much of the snapshot is prepared.
+func (w *snapshotWriter) sendProgress(percent int) {
+	if percent > w.percent && percent < 100 {
+		w.percent = percent
+		_ = w.send(&pb.SnapshotResponse{RemainingBytes: uint64(100 - percent)}) // an error ends the stream's context
 	}
 }
 
@@ -116,14 +101,14 @@ func (w *snapshotWriter) progress() func(percent int) {
 func (w *snapshotWriter) Write(b []byte) (n int, err error) {
 	for chunk := range slices.Chunk(b, snapshotChunk) {
 		if w.limit != nil {
-			if err := w.limit.WaitN(w.ctx, len(chunk)); err != nil {
+			if err := w.limit.WaitN(w.out.Context(), len(chunk)); err != nil {
 				return n, err
 			}
 		}
-		w.sum.Write(chunk)
 		w.left -= int64(len(chunk))
+		remaining := uint64(max(0, w.left-snapshot.ChecksumLen)) // as in etcd, the checksum does not count
 		// gRPC may keep a message, but the caller reuses b.
-		if err := w.send(&pb.SnapshotResponse{RemainingBytes: uint64(w.left), Blob: bytes.Clone(chunk), Version: storageVersion}); err != nil {
+		if err := w.send(&pb.SnapshotResponse{RemainingBytes: remaining, Blob: bytes.Clone(chunk), Version: storageVersion}); err != nil {
 			return n, err
 		}
 		n += len(chunk)

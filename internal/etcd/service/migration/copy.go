@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
 )
 
 // withSnapshot downloads a snapshot of etcd to a temporary file, passes the file to the
@@ -32,16 +33,13 @@ func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) err
 // snapshot downloads a snapshot to dir. name names the cluster in messages, and the file.
 func (r *remote) snapshot(ctx context.Context, dir, name string, report func(activity string)) (*etcdsnap.File, error) {
 	path := filepath.Join(dir, name)
-	_, err := etcdsnap.Download(ctx, r.conn, path, func(step string, percent int) {
+	_, err := snapshot.Download(ctx, r.conn, path, func(step string, percent int) {
 		report(fmt.Sprintf("%s a snapshot of %s: %d %%", step, name, percent))
 	})
-	if err == nil {
-		err = etcdsnap.Verify(path)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("take a snapshot of %s: %w", name, err)
 	}
-	return etcdsnap.Open(path)
+	return etcdsnap.Open(ctx, path)
 }
 
 // copySnapshot brings the local store up to date with the etcd snapshot f. The missing

@@ -95,7 +95,7 @@ func (n *fakeNode) snapshot() *etcdsnap.File {
 	b, err := io.ReadAll(e)
 	path := filepath.Join(n.t.TempDir(), "db")
 	must(n.t, errors.Join(err, os.WriteFile(path, b, 0o600)))
-	f, err := etcdsnap.Open(path)
+	f, err := etcdsnap.Open(n.t.Context(), path)
 	must(n.t, err)
 	return f
 }

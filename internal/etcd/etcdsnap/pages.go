@@ -1,8 +1,8 @@
 package etcdsnap
 
 import (
-	"bytes"
-	"crypto/sha256"
+	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -14,13 +14,12 @@ import (
 
 // These errors mean that a file is not a valid snapshot.
 var (
-	ErrForeign    = errors.New("the file is not a snapshot of etcd or muster")
-	ErrDamaged    = errors.New("damaged backup")
-	ErrNoChecksum = errors.New("the file does not end with a checksum: it is incomplete, " +
-		"or it was copied from etcd's data directory and needs `muster restore --skip-hash-check`")
+	ErrForeign = errors.New("the file is not a snapshot of etcd or muster")
+	ErrDamaged = errors.New("damaged backup")
 )
 
-func damaged(format string, args ...any) error {
+// Damaged returns an [ErrDamaged] that says where the damage is.
+func Damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
 
@@ -35,60 +34,18 @@ const (
 	boltMagic          = 0xED0CDAED // follows the header of the first page
 )
 
-// openFile opens a file that starts like a bbolt database.
-func openFile(path string) (f *os.File, size int64, err error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, 0, err
-	}
-	if !info.Mode().IsRegular() {
-		return nil, 0, errors.New("a snapshot must be a regular file; in etcd's data directory it is member/snap/db")
-	}
-	if f, err = os.Open(path); err != nil {
-		return nil, 0, err
-	}
-	var magic [4]byte
-	if _, err = f.ReadAt(magic[:], pageHeaderLen); err == io.EOF || err == nil && binary.NativeEndian.Uint32(magic[:]) != boltMagic {
-		err = ErrForeign
-	}
-	if err != nil {
-		return nil, 0, errors.Join(err, f.Close())
-	}
-	return f, info.Size(), nil
-}
-
-// Verify returns an error unless the file ends with the SHA-256 of the preceding bytes.
-func Verify(path string) error {
-	f, size, err := openFile(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	switch size % 512 { // a database consists of whole pages
-	case sha256.Size:
-	case 0:
-		return ErrNoChecksum
-	default:
-		return damaged("the file is incomplete")
-	}
-	sum := sha256.New()
-	if _, err := io.CopyN(sum, f, size-sha256.Size); err != nil {
-		return err
-	}
-	want, err := io.ReadAll(f)
-	if err == nil && !bytes.Equal(sum.Sum(nil), want) {
-		return damaged("the SHA-256 at the end of the file does not match its content")
-	}
-	return err
+// Detect reports whether a file that begins with start looks like a bbolt database.
+func Detect(start []byte) bool {
+	return len(start) >= pageHeaderLen+4 && binary.NativeEndian.Uint32(start[pageHeaderLen:]) == boltMagic
 }
 
 // checkPages checks that the pages of each bucket form a tree inside the file. bbolt
 // would follow a cycle until it runs out of memory. Its own Tx.Check is not safe for
 // damaged files, because it runs in a goroutine that a memory fault can crash.
 // checkPages returns the number of entries in all pages.
-func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) {
+func checkPages(ctx context.Context, tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) {
 	if tx.Size() > size {
-		return 0, damaged("the file is incomplete: it has %d of %d bytes", size, tx.Size())
+		return 0, Damaged("the file is incomplete: it has %d of %d bytes", size, tx.Size())
 	}
 	pageSize := int64(tx.DB().Info().PageSize)
 	seen := make([]bool, tx.Size()/pageSize)
@@ -101,11 +58,11 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) 
 			id := stack[len(stack)-1]
 			stack = stack[:len(stack)-1]
 			if id >= uint64(len(seen)) || seen[id] {
-				return damaged("invalid reference to page %d", id)
+				return Damaged("invalid reference to page %d", id)
 			}
 			seen[id] = true
-			if _, err := f.ReadAt(header, int64(id)*pageSize); err != nil {
-				return err
+			if _, err := f.ReadAt(header, int64(id)*pageSize); err != nil || ctx.Err() != nil {
+				return cmp.Or(err, ctx.Err())
 			}
 			flags, count := binary.NativeEndian.Uint16(header[8:]), int(binary.NativeEndian.Uint16(header[10:]))
 			if flags == leafFlag {
@@ -114,14 +71,14 @@ func checkPages(tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) 
 					length := min(1+int64(binary.NativeEndian.Uint32(header[12:])), maxBucketListPages) * pageSize
 					page, err := io.ReadAll(io.NewSectionReader(f, int64(id)*pageSize, length))
 					if err != nil || !validLeaf(page, true) {
-						return damaged("the list of buckets in page %d is invalid", id)
+						return Damaged("the list of buckets in page %d is invalid", id)
 					}
 				}
 				continue
 			}
 			elements := make([]byte, count*elementLen)
 			if _, err := f.ReadAt(elements, int64(id)*pageSize+pageHeaderLen); err != nil || flags != branchFlag || count == 0 {
-				return damaged("page %d is invalid", id)
+				return Damaged("page %d is invalid", id)
 			}
 			for i := count - 1; i >= 0; i-- {
 				stack = append(stack, binary.NativeEndian.Uint64(elements[i*elementLen+8:]))

@@ -1,0 +1,67 @@
+// Package snapshot saves, verifies, describes and restores snapshot files: copies of the
+// whole store, from which a new cluster can be founded.
+//
+// A snapshot is a database in etcd's format (package etcdsnap) or in the format of release
+// 0.1.0 (package backup), followed by its SHA-256. [Save] writes the first format, and the
+// other functions read both.
+//
+// Memory use does not depend on the number of keys. When its context ends, a function removes
+// its temporary files and returns the context's error. It can't interrupt a blocked Read or
+// Write of the caller's stream, so the same context should govern that stream.
+package snapshot
+
+import (
+	"context"
+	"crypto/sha256"
+	"io"
+
+	"github.com/musterhq/muster/kv"
+)
+
+// ChecksumLen is the length of the checksum at the end of a snapshot, in bytes.
+const ChecksumLen = sha256.Size
+
+// Store is the part of [kv.Store] that [Save] uses.
+type Store interface {
+	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
+}
+
+// SaveOptions configures [Save]. The zero value is valid.
+type SaveOptions struct {
+	Progress func(percent int) // called from time to time while the snapshot is prepared
+	Prepared func(size int64)  // called before the first write, with the number of bytes to come
+}
+
+// Save writes a snapshot of everything that s has applied to w. The checksum gets a Write
+// call of its own. Save first prepares a temporary file; see [kv.Store.Export] for its size.
+func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
+	db, err := s.Export(ctx, opt.Progress)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	if opt.Prepared != nil {
+		opt.Prepared(db.Size + ChecksumLen)
+	}
+	sum := sha256.New()
+	if _, err := io.CopyBuffer(io.MultiWriter(sum, w), contextReader{ctx, db}, make([]byte, bufferSize)); err != nil {
+		return err
+	}
+	_, err = w.Write(sum.Sum(nil))
+	return err
+}
+
+const bufferSize = 1 << 20
+
+// contextReader is a reader that fails once its context has ended.
+type contextReader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (r contextReader) Read(b []byte) (int, error) {
+	if err := r.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return r.r.Read(b)
+}
