@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that know nothing of muster.
-	small = "internal/address internal/textfile internal/timeline "
+	small = "internal/address internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
 	public = ". cluster event statemachine discovery "
 	// formats are the files that kv and the server both read.
@@ -28,6 +28,7 @@ var allowed = map[string]string{
 	"internal/address":  "",
 	"internal/textfile": "",
 	"internal/timeline": "",
+	"internal/wait":     "",
 	"internal/network":  small + "cluster",
 	"internal/diagnose": "cluster event internal/network/wire",
 	"internal/core":     "cluster event internal/diagnose internal/network/wire",
@@ -45,7 +46,7 @@ var allowed = map[string]string{
 
 	// The store and the server use the library as other programs do.
 	"kv":            formats + files + "statemachine",
-	"internal/etcd": public + files + "kv internal/diagnose",
+	"internal/etcd": small + public + files + "kv internal/diagnose",
 	"server":        small + public + files + "kv internal/etcd internal/diagnose internal/network/certs",
 	"cmd/muster":    small + public + files + "kv server internal/etcd internal/network/certs internal/testkit/loopback",
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // accept accepts connections until the listener is closed.
@@ -23,7 +24,7 @@ func (t *Transport) accept(l net.Listener) {
 			}
 			// The process may be out of file descriptors for a while.
 			t.cfg.Logger.Warn("can't accept peer connections", "err", err)
-			if !sleep(t.ctx, retry) {
+			if wait.Sleep(t.ctx, retry) != nil {
 				return
 			}
 			retry = min(2*retry, time.Second)

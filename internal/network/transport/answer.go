@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // maxAnswering is how many [Transport.Ask] requests from one peer are handled
@@ -37,7 +38,7 @@ func (t *Transport) serveQuestions(c *conn, peer wire.Hello) error {
 	defer c.Close()
 	defer cancel()
 	a.wg.Go(func() { // keep-alive frames
-		for sleep(ctx, t.cfg.KeepAlive) {
+		for wait.Sleep(ctx, t.cfg.KeepAlive) == nil {
 			a.send(wire.AppendFrame(nil, wire.KindAnswer, nil))
 		}
 	})

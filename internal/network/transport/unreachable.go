@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // reportPause is the minimum time between two calls of Handler.Unreachable for the
@@ -44,7 +45,7 @@ func (u *unreachable) run(ctx context.Context, report func(cluster.NodeID)) {
 		for _, id := range peers {
 			report(id)
 		}
-		if !sleep(ctx, reportPause) {
+		if wait.Sleep(ctx, reportPause) != nil {
 			return
 		}
 	}
@@ -55,15 +56,5 @@ func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
-	}
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

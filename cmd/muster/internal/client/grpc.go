@@ -23,6 +23,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server"
 )
 
@@ -68,7 +69,7 @@ func (c *Client) Dial(ctx context.Context) (conn *grpc.ClientConn, err error) {
 		return connErr
 	}
 	err = c.firstReachable(connect)
-	for (errors.Is(err, address.ErrRefused) || errors.Is(err, errOnlyHTTP)) && sleep(ctx) {
+	for (errors.Is(err, address.ErrRefused) || errors.Is(err, errOnlyHTTP)) && wait.Sleep(ctx, retryInterval) == nil {
 		next := c.firstReachable(connect)
 		if timeout := net.Error(nil); !errors.As(next, &timeout) || !timeout.Timeout() {
 			err = next // after a timeout, the previous error is the reason
@@ -90,19 +91,9 @@ func (c *Client) Dial(ctx context.Context) (conn *grpc.ClientConn, err error) {
 func repeat(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	for {
 		err := invoke(ctx, method, req, reply, conn, opts...)
-		if s := status.Convert(err); s.Code() != codes.Unavailable || !failed(s) || !sleep(ctx) {
+		if s := status.Convert(err); s.Code() != codes.Unavailable || !failed(s) || wait.Sleep(ctx, retryInterval) != nil {
 			return err
 		}
-	}
-}
-
-// sleep waits before the next attempt. It reports false if ctx ends.
-func sleep(ctx context.Context) bool {
-	select {
-	case <-time.After(retryInterval):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -107,7 +108,7 @@ func (p *Pod) Prepare(ctx context.Context) (Settings, bool) {
 		default:
 			p.log.Info("not starting, because the StatefulSet no longer includes this pod", "replicas", s.replicas, "first", s.start)
 		}
-		sleep(ctx, pollInterval)
+		_ = wait.Sleep(ctx, pollInterval)
 	}
 }
 
@@ -163,12 +164,4 @@ func (p *Pod) SetDataAside() error {
 // asideDir returns the directory for the data of a member that was removed from the given cluster.
 func (p *Pod) asideDir(id cluster.ClusterID, generation uint64) string {
 	return fmt.Sprintf("%s.removed-%s-%d", filepath.Clean(p.base.DataDir), id, generation)
-}
-
-// sleep waits for d or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }

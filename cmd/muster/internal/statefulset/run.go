@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // recordInterval is the time between two checks that the Secret is complete. A tool
@@ -31,7 +32,7 @@ type Member interface {
 // settings change before m is in a cluster, and [muster.ErrData] if m is in the wrong cluster.
 func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 	var recorded, warned time.Time
-	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
+	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, pollInterval) {
 		var err error
 		switch st := m.Status(); {
 		case st.ClusterID.IsZero():

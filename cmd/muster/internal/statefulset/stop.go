@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -39,7 +40,7 @@ func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 			logged = time.Now()
 		}
 	}
-	for ; ctx.Err() == nil; sleep(ctx, pollInterval) {
+	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, pollInterval) {
 		want, err := p.api.ordinals(ctx, p.set)
 		st := m.Status()
 		if st.Leader != 0 {

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Back copies the writes of a muster cluster (from) to an etcd cluster (to), which must
@@ -42,7 +43,7 @@ func Back(ctx context.Context, from, to migrationstate.Cluster, options migratio
 		if ctx.Err() == nil {
 			report("retrying: " + err.Error())
 		}
-		if sleep(ctx, checkInterval) != nil {
+		if wait.Sleep(ctx, checkInterval) != nil {
 			return 0, b.giveUp(ctx, from, context.Cause(ctx))
 		}
 	}
@@ -164,7 +165,7 @@ func (b *back) probe(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		_ = sleep(ctx, time.Second) // the next request returns the error
+		_ = wait.Sleep(ctx, time.Second) // the next request returns the error
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // setAlarm raises or clears the CORRUPT alarm, to stop or resume writes to the remote
@@ -50,7 +51,7 @@ func (r *remote) checkStopped(ctx context.Context) error {
 func catchUp(ctx context.Context, source *remote, copied func() int64) error {
 	revision, err := source.revision(ctx)
 	for err == nil && copied() < revision {
-		err = sleep(ctx, 10*time.Millisecond)
+		err = wait.Sleep(ctx, 10*time.Millisecond)
 	}
 	return err
 }
@@ -139,7 +140,7 @@ func (s switchover) endWrites(ctx context.Context) (int64, error) {
 			return revision, err
 		}
 		s.report(fmt.Sprintf("waiting for %s without a write; stop the clients, or use --stop-writes", s.Quiet))
-		_ = sleep(ctx, checkInterval) // the next request returns the error
+		_ = wait.Sleep(ctx, checkInterval) // the next request returns the error
 	}
 }
 

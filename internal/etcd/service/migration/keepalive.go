@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -57,7 +58,7 @@ func (k *keeper) run(ctx context.Context, from, to migrationstate.Cluster) {
 			_ = k.renewThrough(ctx, etcd) // the replay reports an unavailable etcd, and an expired lease
 			etcd.close()
 		}
-		_ = sleep(ctx, renewInterval)
+		_ = wait.Sleep(ctx, renewInterval)
 	}
 }
 
@@ -122,7 +123,7 @@ func (k *keeper) renewThrough(ctx context.Context, etcd *remote) error {
 			return err
 		}
 		if len(due) < renewBatch {
-			_ = sleep(ctx, renewInterval)
+			_ = wait.Sleep(ctx, renewInterval)
 		}
 	}
 	return ctx.Err()
@@ -210,7 +211,7 @@ func (k *keeper) renewAll(ctx context.Context) error {
 	k.since = time.Now()
 	k.mu.Unlock()
 	for !k.allRenewed() {
-		if err := sleep(ctx, renewInterval/2); err != nil {
+		if err := wait.Sleep(ctx, renewInterval/2); err != nil {
 			return err
 		}
 	}

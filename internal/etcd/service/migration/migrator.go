@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -59,13 +60,13 @@ func (m *Migrator) Run(ctx context.Context) {
 	upgrade.Go(func() {
 		// An earlier release starts migrations without the feature. Requiring it fails until
 		// all members are upgraded.
-		for sleep(ctx, time.Second) == nil {
+		for wait.Sleep(ctx, time.Second) == nil {
 			if m.Store.Migration().ReadOnly() && m.leads() {
 				_ = m.require(ctx)
 			}
 		}
 	})
-	for sleep(ctx, checkInterval) == nil {
+	for wait.Sleep(ctx, checkInterval) == nil {
 		if r := m.Store.Migration(); needsSource(r.Control) && m.leads() {
 			m.lead(ctx, r)
 		}
@@ -112,7 +113,7 @@ func (m *Migrator) lead(ctx context.Context, r *migrationstate.Record) {
 			m.recordDifference(ctx, s.began, err)
 		}
 	})
-	for sleep(work, checkInterval) == nil && m.leads() {
+	for wait.Sleep(work, checkInterval) == nil && m.leads() {
 		// Proposals that fail are repeated in the next iteration.
 		switch now := m.Store.Migration(); {
 		case now.Seq != r.Seq && (r.Phase != migrationstate.Finishing || now.Phase != migrationstate.Finished || now.Seq != r.Seq+1):
@@ -148,7 +149,7 @@ func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.R
 			m.Log.Error("the migration has found a difference; see `muster migrate status`", "err", difference)
 			return
 		}
-		if sleep(ctx, checkInterval) != nil {
+		if wait.Sleep(ctx, checkInterval) != nil {
 			return
 		}
 	}
@@ -174,7 +175,7 @@ func (m *Migrator) retry(ctx context.Context, r *migrationstate.Record, deadline
 			logged = problem
 			m.Log.Warn("the migration is interrupted and will be retried", "err", err)
 		}
-		_ = sleep(ctx, delay)
+		_ = wait.Sleep(ctx, delay)
 		delay = min(2*delay, maxRetryDelay)
 	}
 }

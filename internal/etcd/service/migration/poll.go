@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // poll periodically copies etcd's leases, users, roles and compactions, and compares
@@ -37,7 +38,7 @@ func (s *session) poll(ctx context.Context) error {
 // pause waits after a round of polling that began at start. To limit the load on etcd, it
 // waits three times as long as the round took, within bounds.
 func pause(ctx context.Context, start time.Time) error {
-	return sleep(ctx, min(max(time.Second, 3*time.Since(start)), 30*time.Second))
+	return wait.Sleep(ctx, min(max(time.Second, 3*time.Since(start)), 30*time.Second))
 }
 
 // copiedRevision returns the revision of the local store, or 0 until the first snapshot

@@ -235,13 +235,3 @@ func (r *remote) RangeStream(ctx context.Context, req *pb.RangeRequest, _ int, s
 	}
 	return err
 }
-
-// sleep waits for d, or returns the error of ctx.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // A [Status] may report these phases in addition to the stored phases of package record.
@@ -235,7 +236,7 @@ func (s *session) measure(ctx context.Context) error {
 		samples = append(samples[max(0, len(samples)-10):], now)
 		rate := float64(now.revision-samples[0].revision) / max(now.at.Sub(samples[0].at), checkInterval).Seconds()
 		s.update(func(p *Progress) { p.SourceRevision, p.Rate = theirs, int64(rate+0.5) })
-		if err := sleep(ctx, checkInterval); err != nil {
+		if err := wait.Sleep(ctx, checkInterval); err != nil {
 			return err
 		}
 	}
