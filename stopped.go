@@ -14,25 +14,25 @@ import (
 // whyStopped converts err, the error that stopped the named node, into a Reason for
 // [Node.Why].
 func whyStopped(err error, name string) event.Reason {
-	key := "stopped"
-	var refusal wire.RefusalCode
+	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
+		fix := diagnose.Fix(refusal, name)
+		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix) // the error has the advice for the log
+	}
 	switch {
 	case errors.Is(err, ErrRemoved):
-		key = "removed"
+		return diagnose.Removed(err.Error())
 	case errors.Is(err, ErrRolledBack):
-		key, refusal = "rolled_back:stopped", wire.RefusedRolledBack
+		return withFix(diagnose.RolledBackStopped, wire.RefusedRolledBack)
 	case errors.Is(err, ErrOldGeneration):
-		key, refusal = "old_generation", wire.RefusedOldGeneration
+		return withFix(diagnose.OldGeneration, wire.RefusedOldGeneration)
 	case errors.Is(err, ErrDisk) && (diskio.IsFull(err) || errors.Is(err, snapshot.ErrNoSpace)):
-		key = "disk_full:stopped"
+		return diagnose.DiskFullStopped(err.Error())
 	case errors.Is(err, ErrDisk):
-		key = "disk_failed"
+		return diagnose.DiskFailed(err.Error())
 	case errors.Is(err, ErrNeedsRepair):
-		key = "data_damaged:repairable"
+		return diagnose.DataDamagedRepairable(err.Error())
 	case errors.Is(err, ErrData):
-		key = "data_damaged"
+		return diagnose.DataDamaged(err.Error())
 	}
-	wayOut := diagnose.WayOut(refusal, name)
-	text := strings.TrimSuffix(err.Error(), "; "+wayOut) // the error has it for the log
-	return diagnose.Reason(key, "error", text, "fix the cause", wayOut)
+	return diagnose.Stopped(err.Error())
 }

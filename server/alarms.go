@@ -31,28 +31,27 @@ func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 		if known {
 			who = m.Name
 		}
-		var key string
+		var r event.Reason
 		switch {
 		case a.GetAlarm() == pb.AlarmType_NOSPACE && corrupt:
-			key = "alarm_nospace:corrupt"
+			r = diagnose.AlarmNoSpaceCorrupt(who)
 		case a.GetAlarm() == pb.AlarmType_NOSPACE:
-			key = "alarm_nospace"
+			r = diagnose.AlarmNoSpace(who)
 		case a.GetAlarm() != pb.AlarmType_CORRUPT:
-			key = "alarm_unknown"
+			r = diagnose.AlarmUnknown(who, a.GetAlarm().String())
 		case id == etcdsnap.MigrationAlarm:
-			key = "migrated_away"
+			r = diagnose.MigratedAway()
 		case id == 0:
-			key = "alarm_corrupt:unknown"
+			r = diagnose.AlarmCorruptUnknown(st.Cluster)
 		case !known:
-			key = "alarm_corrupt:gone"
+			r = diagnose.AlarmCorruptGone(who)
 		case m.Role == cluster.Voter && voters == 1: // wiping it could destroy the last copy
-			key = "alarm_corrupt:last"
+			r = diagnose.AlarmCorruptLast(who)
 		case m.Role == cluster.Voter && voters == 2: // wiping it would cost the quorum for good
-			key = "alarm_corrupt:needed"
+			r = diagnose.AlarmCorruptNeeded(who, m.ID)
 		default:
-			key = "alarm_corrupt"
+			r = diagnose.AlarmCorrupt(who)
 		}
-		r := diagnose.Reason(key, "member", who, "ID", m.ID, "alarm", a.GetAlarm(), "cluster name", st.Cluster)
 		if known {
 			r.Peer, r.Addr = m.ID, m.PeerAddr
 		}

@@ -62,18 +62,18 @@ func decodeBody(r *http.Request, v any) error {
 // whyMigration returns a reason that explains why a migration from etcd makes the cluster
 // refuse requests, or nil if no migration is unfinished.
 func whyMigration(r *migrationstate.Record) []event.Reason {
-	key := "migrating"
+	why := diagnose.Migrating
 	switch {
 	case !r.ReadOnly():
 		return nil
 	case r.Difference() != "":
-		key = "migration_differs"
+		return []event.Reason{diagnose.MigrationDiffers(r.Difference(), strings.Join(r.Source.Endpoints, ","))}
 	case r.Phase == migrationstate.Aborted:
-		key = "migration_aborted"
+		why = diagnose.MigrationAborted
 	case r.Incomplete():
-		key = "migrating:copying"
+		why = diagnose.MigratingCopying
 	}
-	return []event.Reason{diagnose.Reason(key, "endpoints", strings.Join(r.Source.Endpoints, ","), "difference", r.Difference())}
+	return []event.Reason{why(strings.Join(r.Source.Endpoints, ","))}
 }
 
 // idleWhileMigrating wraps the node for the lessor and the compactor. During a migration

@@ -35,11 +35,10 @@ func (s *Server) relay(ctx context.Context) etcdapi.Relay {
 // Anybody may read reasons, so only the log names users and keys.
 func (s *Server) whyRequestsWait() (reasons []event.Reason) {
 	if st := s.budget.Stats(); st.Noticeable() {
-		reasons = append(reasons, diagnose.Reason("responses_waiting",
-			"count", st.Requests, "time", st.Longest, "used", event.Bytes(st.Used), "limit", event.Bytes(st.Limit)))
+		reasons = append(reasons, diagnose.ResponsesWaiting(event.Bytes(st.Used), event.Bytes(st.Limit), st.Requests, st.Longest))
 	}
 	if w := s.api.WaitingForPasswords(); w.Noticeable() {
-		reasons = append(reasons, diagnose.Reason("passwords_waiting", "count", w.Requests, "time", w.Longest))
+		reasons = append(reasons, diagnose.PasswordsWaiting(w.Requests, w.Longest))
 	}
 	return reasons
 }

@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/testkit/messages"
 	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 // adviceCase is a situation in which muster gives advice, with the steps that the advice names.
 type adviceCase struct {
-	keys   string       // of the advice in package diagnose, separated by spaces
+	keys   string       // the names of the advice in package diagnose, separated by spaces
 	at     string       // the host that shows it; "" if create sets world.at
 	create func(*world) // creates the situation
 	steps  steps
@@ -85,8 +85,22 @@ var (
 	printedCommand  = regexp.MustCompile("`([^`]+)`")
 	readOnlyCommand = regexp.MustCompile("`muster (why|status|members|plan)`")
 	placeholder     = regexp.MustCompile(`\\\{[^}]+\}`) // after regexp.QuoteMeta
-	adviceTemplates = diagnose.Advice()
 )
+
+// allAdvice holds the messages of package diagnose that give advice, by name.
+var allAdvice = func() map[string]messages.Message {
+	all, err := messages.Read("../..")
+	if err != nil {
+		panic(err)
+	}
+	byName := map[string]messages.Message{}
+	for _, m := range all {
+		if m.WayOut != "" {
+			byName[m.Name] = m
+		}
+	}
+	return byName
+}()
 
 // awaitAdvice waits until w.at shows the advice with all the given keys. It sets w.advice, and
 // returns the codes of the reasons.
@@ -117,12 +131,13 @@ func (w *world) awaitAdvice(keys string) (codes []string) {
 	return codes
 }
 
-// hasAdvice reports whether r was made from the row or the part with the given key.
+// hasAdvice reports whether r was made from the reason or the advice with the given name.
 func hasAdvice(r event.Reason, key string) bool {
-	if row := diagnose.Reason(key); row.Text != "" && r.Code != "" && r.Code != row.Code {
+	m := allAdvice[key]
+	if m.Code != "" && r.Code != "" && r.Code != m.Code {
 		return false
 	}
-	pattern := placeholder.ReplaceAllString(regexp.QuoteMeta(adviceTemplates[key]), ".+")
+	pattern := placeholder.ReplaceAllString(regexp.QuoteMeta(m.WayOut), ".+")
 	return regexp.MustCompile(pattern).MatchString(r.WayOut)
 }
 
@@ -167,7 +182,7 @@ func repairsNetwork(w *world)           { w.repairNetwork() }
 func TestAllAdviceIsFollowed(t *testing.T) {
 	// Members give these two to each other during a change of leader or a shutdown. They leave
 	// no wait for an operator to end.
-	followed := map[string]bool{"not_leader": true, "not_voter": true}
+	followed := map[string]bool{"NotLeader": true, "NotVoter": true}
 	for _, c := range adviceCases() {
 		for key := range strings.FieldsSeq(c.keys) {
 			followed[key] = true
@@ -187,11 +202,11 @@ func TestAllAdviceIsFollowed(t *testing.T) {
 		}
 	}
 	for key := range followed {
-		if adviceTemplates[key] == "" {
+		if allAdvice[key].WayOut == "" {
 			t.Errorf("there is no advice %s", key)
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(adviceTemplates)) {
+	for _, key := range slices.Sorted(maps.Keys(allAdvice)) {
 		if !followed[key] {
 			t.Errorf("no test follows the advice of %s: add an adviceCase, or name the test in followedElsewhere", key)
 		}
@@ -205,8 +220,10 @@ func TestAdvisedCommandsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	texts := maps.Clone(adviceTemplates)
-	texts["alerts.yaml"] = string(alerts)
+	texts := map[string]string{"alerts.yaml": string(alerts)}
+	for name, m := range allAdvice {
+		texts[name] = m.WayOut
+	}
 	root, flag := new(app).rootCommand(), regexp.MustCompile(`\s--([a-z][a-z-]+)`)
 	hasFlag := func(name string, command ...string) bool {
 		cmd, _, _ := root.Find(command)
@@ -238,29 +255,29 @@ func TestAdvisedCommandsExist(t *testing.T) {
 
 // followedElsewhere maps the directory and name of a test to the advice that it follows.
 var followedElsewhere = map[string]string{
-	"internal/core/membership TestAdviceEndsShortWaits": "next stopping start:wiped no_quorum no_leader:membership " +
-		"change_pending no_standby:stop would_lose_quorum:stop is_leader",
-	"internal/testkit/sim TestRepairEndsVoterStuck":            "voter_stuck again:stuck",
-	"server TestManyLoginsAllSucceed":                          "passwords_waiting",
-	"test/process TestJoinNeedsApproval":                       "not_approved:self",
-	"test/process TestUpgradeKeepsJoiningOpen":                 "join_open",
-	"test/scenario TestMajorityWithDamagedSnapshots":           "damage_needs_snapshot",
-	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":     "damage_needs_quorum peer_damaged",
-	"test/scenario TestOnlyMemberKeepsTheLastCopy":             "data_damaged",
-	"test/scenario TestAnyDamageHeals":                         "data_damaged:repairable damage_repairing",
-	"test/scenario TestDamageIsNotSent":                        "damage_repaired",
-	"test/scenario TestRequiredFeature":                        "fix:feature",
-	"cmd/muster TestMigrationAdvice":                           "migrating migrating:copying migration_aborted migration_differs",
-	"cmd/muster TestAdviceAboutTheStateMachine":                "apply_stalled stopped",
-	"cmd/muster TestSplitVoteEndsByItself":                     "vote_split",
-	"cmd/muster TestAdviceAboutWrongIDs":                       "unknown_member already_removed",
-	"test/process TestRestoreOnEveryMachine":                   "restore_waits_for_seed",
-	"test/process TestRestoreWithExpect":                       "waiting_for_restored_node",
-	"test/process TestRestoreOfDifferentData":                  "conflict_snapshots_differ",
-	"test/process TestRestoreWhileOldMembersRun":               "conflict_restored_node",
-	"test/process TestForceNewOnTwoMembers":                    "conflict_reformed_twice conflict_reformed_twice:waits",
-	"test/process TestDifferingMemberIsReportedByDefault":      "data_differs",
-	"internal/core/formation TestRestoredNodeIsRemembered":     "restored_node_missing",
-	"internal/core/formation TestAcceptedGenesisBlocksRestore": "restore_blocked",
-	"internal/core/formation TestConflictingGeneses":           "accepted_genesis_blocks:several",
+	"internal/core/membership TestAdviceEndsShortWaits": "Next Stopping AwaitVoters NoQuorum NoLeaderMembership " +
+		"ChangePending NoStandbyStop WouldLoseQuorumStop IsLeader",
+	"internal/testkit/sim TestRepairEndsVoterStuck":            "VoterStuck RepairStuck",
+	"server TestManyLoginsAllSucceed":                          "PasswordsWaiting",
+	"test/process TestJoinNeedsApproval":                       "NotApprovedSelf",
+	"test/process TestUpgradeKeepsJoiningOpen":                 "JoinOpen",
+	"test/scenario TestMajorityWithDamagedSnapshots":           "DamageNeedsSnapshot",
+	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":     "DamageNeedsQuorum PeerDamaged",
+	"test/scenario TestOnlyMemberKeepsTheLastCopy":             "DataDamaged",
+	"test/scenario TestAnyDamageHeals":                         "DataDamagedRepairable DamageRepairing",
+	"test/scenario TestDamageIsNotSent":                        "DamageRepaired",
+	"test/scenario TestRequiredFeature":                        "RefusedFeature",
+	"cmd/muster TestMigrationAdvice":                           "Migrating MigratingCopying MigrationAborted MigrationDiffers",
+	"cmd/muster TestAdviceAboutTheStateMachine":                "ApplyStalled Stopped",
+	"cmd/muster TestSplitVoteEndsByItself":                     "VoteSplit",
+	"cmd/muster TestAdviceAboutWrongIDs":                       "UnknownMember AlreadyRemoved",
+	"test/process TestRestoreOnEveryMachine":                   "RestoreWaitsForSeed",
+	"test/process TestRestoreWithExpect":                       "WaitingForRestoredNode",
+	"test/process TestRestoreOfDifferentData":                  "ConflictSnapshotsDiffer",
+	"test/process TestRestoreWhileOldMembersRun":               "ConflictRestoredNode",
+	"test/process TestForceNewOnTwoMembers":                    "ConflictReformedTwice ConflictReformedTwiceWaits",
+	"test/process TestDifferingMemberIsReportedByDefault":      "DataDiffers",
+	"internal/core/formation TestRestoredNodeIsRemembered":     "RestoredNodeMissing",
+	"internal/core/formation TestAcceptedGenesisBlocksRestore": "RestoreBlocked",
+	"internal/core/formation TestConflictingGeneses":           "AcceptedGenesisBlocksSeveral",
 }

@@ -19,7 +19,7 @@ import (
 const disarm = "etcdctl alarm disarm"
 
 var alarmAdvice = []adviceCase{
-	{"alarm_nospace", "n1", overQuota, steps{
+	{"AlarmNoSpace", "n1", overQuota, steps{
 		"delete keys and compact": func(w *world) {
 			w.check(w.call("n1", func(ctx context.Context, conn *grpc.ClientConn) error {
 				r, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("l"), RangeEnd: []byte("m")})
@@ -38,24 +38,24 @@ var alarmAdvice = []adviceCase{
 			disarmAndWrite(w)
 		},
 	}},
-	{"alarm_corrupt", "n1", corruptIn(three, "n2"), steps{"an empty data directory and --join-only": replaceCorrupt}},
-	{"alarm_nospace:corrupt alarm_corrupt", "n1", func(w *world) {
+	{"AlarmCorrupt", "n1", corruptIn(three, "n2"), steps{"an empty data directory and --join-only": replaceCorrupt}},
+	{"AlarmNoSpaceCorrupt AlarmCorrupt", "n1", func(w *world) {
 		corruptIn(three, "n2")(w)
 		w.raise(pb.AlarmType_NOSPACE, w.status("n2").Self.ID)
 	}, steps{"the alarm CORRUPT first": replaceCorrupt}},
-	{"first:leader no_quorum_reachable", "n1", func(w *world) { corruptIn(three, "n2")(w); w.stop("n2 n3") }, steps{
-		"the missing leader first": func(w *world) { w.join("n2 n3"); w.awaitAdvice("alarm_corrupt"); replaceCorrupt(w) },
+	{"leaderFirst NoQuorumReachable", "n1", func(w *world) { corruptIn(three, "n2")(w); w.stop("n2 n3") }, steps{
+		"the missing leader first": func(w *world) { w.join("n2 n3"); w.awaitAdvice("AlarmCorrupt"); replaceCorrupt(w) },
 	}},
-	{"alarm_corrupt:needed", "n1", corruptIn("n1 n2", "n2"), steps{"muster remove": func(w *world) {
+	{"AlarmCorruptNeeded", "n1", corruptIn("n1 n2", "n2"), steps{"muster remove": func(w *world) {
 		w.follow("n1", "muster remove")
 		w.rejoin("n2")
 		w.follow("n1", disarm)
 	}}},
-	{"alarm_corrupt:last", "n1", corruptIn("n1", "n1"), steps{disarm: nil}},
-	{"alarm_corrupt:gone", "n1", func(w *world) { corruptIn(three, "n2")(w); w.rejoin("n2") }, steps{
+	{"AlarmCorruptLast", "n1", corruptIn("n1", "n1"), steps{disarm: nil}},
+	{"AlarmCorruptGone", "n1", func(w *world) { corruptIn(three, "n2")(w); w.rejoin("n2") }, steps{
 		disarm: func(w *world) { w.follow("n1", "etcdctl endpoint hashkv"); w.follow("n1", disarm) },
 	}},
-	{"alarm_corrupt:unknown", "n1", func(w *world) { w.found("n1 n2"); w.raise(pb.AlarmType_CORRUPT, 0) }, steps{
+	{"AlarmCorruptUnknown", "n1", func(w *world) { w.found("n1 n2"); w.raise(pb.AlarmType_CORRUPT, 0) }, steps{
 		"muster recover force-new": func(w *world) {
 			w.follow("n1", "etcdctl endpoint hashkv")
 			reformAtN1(w)
@@ -63,9 +63,9 @@ var alarmAdvice = []adviceCase{
 			w.follow("n1", disarm)
 		},
 	}},
-	{"data_differs:unknown", "n1", twoDiffer, steps{"muster recover force-new": reformAtN1}},
-	{"alarm_unknown", "n1", func(w *world) { w.found("n1"); w.raise(7, w.status("n1").Self.ID) }, steps{disarm: nil}},
-	{"migrated_away", "n1", func(w *world) { w.found("n1"); w.raise(pb.AlarmType_CORRUPT, etcdsnap.MigrationAlarm) }, steps{
+	{"DataDiffersUnknown", "n1", twoDiffer, steps{"muster recover force-new": reformAtN1}},
+	{"AlarmUnknown", "n1", func(w *world) { w.found("n1"); w.raise(7, w.status("n1").Self.ID) }, steps{disarm: nil}},
+	{"MigratedAway", "n1", func(w *world) { w.found("n1"); w.raise(pb.AlarmType_CORRUPT, etcdsnap.MigrationAlarm) }, steps{
 		disarm: nil,
 	}},
 }

@@ -11,35 +11,35 @@ import (
 )
 
 var diskAdvice = []adviceCase{
-	{"snapshot_sending receiving_snapshot", "n1", func(w *world) { slowSnapshot(w); w.start("n5") }, steps{"wait": nil}},
-	{"snapshot_receiving", "n4", slowSnapshot, steps{"wait": nil}},
-	{"snapshot_sending:limited", "n1", func(w *world) {
+	{"SnapshotSending ReceivingSnapshot", "n1", func(w *world) { slowSnapshot(w); w.start("n5") }, steps{"wait": nil}},
+	{"SnapshotReceiving", "n4", slowSnapshot, steps{"wait": nil}},
+	{"SnapshotSendingLimited", "n1", func(w *world) {
 		w.found("n1", "--snapshot-send-rate=4096")
 		w.check(w.put("n1", "large", 1<<20))
 		w.start("n4")
 	}, steps{"a higher --snapshot-send-rate": starts("n1", "--snapshot-send-rate=100000000")}},
-	{"snapshot_not_received", "n4", func(w *world) {
+	{"SnapshotNotReceived", "n4", func(w *world) {
 		slowSnapshot(w)
-		w.awaitAdvice("snapshot_receiving")
+		w.awaitAdvice("SnapshotReceiving")
 		w.block("n1", "n4")
 	}, steps{"check the network": repairsNetwork}},
-	{"snapshot_not_sent disk_full:snapshot", "n1", func(w *world) {
+	{"SnapshotNotSent DiskFullSnapshot", "n1", func(w *world) {
 		w.found("n1")
 		w.start("n4")
 		w.breakDisk("n4", "snap", diskFault{write: syscall.ENOSPC})
 	}, steps{"free some space": repairsDisks}},
-	{"snapshot_failed", "n1", snapshotWith(diskFault{write: syscall.ENOSPC}), steps{"fix the cause": repairsDisks}},
-	{"snapshot_slow", "n1", snapshotWith(diskFault{delay: time.Hour}), steps{"check the storage": repairsDisks}},
-	{"disk_stalled voter_stalled again:repair", "n1", logWith(diskFault{delay: time.Hour}), steps{
+	{"SnapshotFailed", "n1", snapshotWith(diskFault{write: syscall.ENOSPC}), steps{"fix the cause": repairsDisks}},
+	{"SnapshotSlow", "n1", snapshotWith(diskFault{delay: time.Hour}), steps{"check the storage": repairsDisks}},
+	{"DiskStalled VoterStalled RepairDisk", "n1", logWith(diskFault{delay: time.Hour}), steps{
 		"repair the disk of n3": repairsDisks,
 	}},
-	{"disk_low", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{low: true}) }, steps{
+	{"DiskLow", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{low: true}) }, steps{
 		"free some space":         repairsDisks,
 		"move its data directory": moveToOtherDisk,
 	}},
-	{"disk_full", "n3", logWith(diskFault{write: syscall.ENOSPC}), steps{"free some space": repairsDisks}},
-	{"disk_full:stopped", "n3", logWith(diskFault{sync: syscall.ENOSPC}), steps{"start it again": starts("n3")}},
-	{"disk_failed", "n3", logWith(diskFault{sync: syscall.EIO}), steps{
+	{"DiskFull", "n3", logWith(diskFault{write: syscall.ENOSPC}), steps{"free some space": repairsDisks}},
+	{"DiskFullStopped", "n3", logWith(diskFault{sync: syscall.ENOSPC}), steps{"start it again": starts("n3")}},
+	{"DiskFailed", "n3", logWith(diskFault{sync: syscall.EIO}), steps{
 		"start the node again":                    starts("n3"),
 		"move its data directory":                 moveToOtherDisk,
 		"an empty data directory and --join-only": rejoins("n3"),

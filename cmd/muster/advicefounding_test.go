@@ -18,47 +18,47 @@ import (
 const three = "n1 n2 n3"
 
 var foundingAdvice = []adviceCase{
-	{"seed_unreachable", "n1", starts("n1 n2"), steps{
+	{"SeedUnreachable", "n1", starts("n1 n2"), steps{
 		"start that node":   starts("n3"),
 		"correct the seeds": starts("n1 n2", seeds("n1 n2")),
 	}},
-	{"seed_unreachable", "n1", func(w *world) { w.cut("n3", "n1 n2"); w.start(three) }, steps{
+	{"SeedUnreachable", "n1", func(w *world) { w.cut("n3", "n1 n2"); w.start(three) }, steps{
 		"repair the network": repairsNetwork,
 	}},
-	{"seed_removed", "n1", mockFounder(func(h *wire.Hello) { h.Stage = wire.Removed }), steps{
+	{"SeedRemoved", "n1", mockFounder(func(h *wire.Hello) { h.Stage = wire.Removed }), steps{
 		"start that node with an empty data directory": starts("n3"),
 	}},
-	{"version_differs", "n1", mockFounder(func(h *wire.Hello) { h.Protocol = 99 }), steps{
+	{"VersionDiffers", "n1", mockFounder(func(h *wire.Hello) { h.Protocol = 99 }), steps{
 		"a protocol version in common": starts("n3"),
 	}},
-	{"seeds_differ", "n1", oddFounder(seeds("n1 n3 n4")), steps{"the same seeds": starts("n3", seeds("n3 n2 n1"))}},
-	{"seeds_differ:expect", "n1", oddFounder("--expect=3"), steps{"the same --expect": starts(three, "--expect=3")}},
-	{"expect_differs", "n3", oddFounder("--expect=3"), steps{"all without it": starts("n3", "--expect=")}},
-	{"cluster_name_differs", "n1", oddFounder("--cluster=other"), steps{"the same --cluster": starts("n3", "--cluster=")}},
-	{"same_name", "n1", oddFounder("--name=n2"), steps{"another --name": startsEmpty("n3", "--name=n3")}},
-	{"same_address", "n1", oddFounder("--peer-advertise=n2:2380"), steps{
+	{"SeedsDiffer", "n1", oddFounder(seeds("n1 n3 n4")), steps{"the same seeds": starts("n3", seeds("n3 n2 n1"))}},
+	{"SeedsDifferExpect", "n1", oddFounder("--expect=3"), steps{"the same --expect": starts(three, "--expect=3")}},
+	{"ExpectDiffers", "n3", oddFounder("--expect=3"), steps{"all without it": starts("n3", "--expect=")}},
+	{"ClusterNameDiffers", "n1", oddFounder("--cluster=other"), steps{"the same --cluster": starts("n3", "--cluster=")}},
+	{"SameName", "n1", oddFounder("--name=n2"), steps{"another --name": startsEmpty("n3", "--name=n3")}},
+	{"SameAddress", "n1", oddFounder("--peer-advertise=n2:2380"), steps{
 		"--peer-advertise": starts("n3", "--peer-advertise=n3:2380"),
 	}},
-	{"same_node_twice", "n1", func(w *world) {
+	{"SameNodeTwice", "n1", func(w *world) {
 		w.set("n2", "--peer-listen=n2:2380,n2:2381")
 		w.start("n1 n2", seeds("n1 n2")+",n2:2381")
 	}, steps{"list every founder once": starts("n1 n2", seeds("n1 n2"))}},
-	{"same_node_twice", "n1", func(w *world) { w.identities("n2"); w.copy("n2", "n3"); oddFounder("--name=n2")(w) }, steps{
+	{"SameNodeTwice", "n1", func(w *world) { w.identities("n2"); w.copy("n2", "n3"); oddFounder("--name=n2")(w) }, steps{
 		"must be emptied": startsEmpty("n3", "--name=n3"),
 	}},
-	{"not_a_seed", "n3", func(w *world) { w.cut("n1", "n2"); w.start(three, seeds("n1 n2")) }, steps{
+	{"NotASeed", "n3", func(w *world) { w.cut("n1", "n2"); w.start(three, seeds("n1 n2")) }, steps{
 		"wait for the seeds": repairsNetwork,
 	}},
-	{"one_seed", "n1", starts("n1", seeds("n1")), steps{
+	{"OneSeed", "n1", starts("n1", seeds("n1")), steps{
 		"list the addresses of all founders": starts(three, seeds(three)),
 		"use --single":                       starts("n1", "--seeds=", "--single"),
 	}},
-	{"waiting_for_coordinator", "", slowFounding(2), steps{"wait": nil}},
-	{"waiting_for_promises", "", slowFounding(0), steps{"wait": nil}},
-	{"waiting_for_acceptance", "", slowFounding(0), steps{"wait": nil}},
-	{"waiting_for_first_answer", "", slowFounding(0, "--expect=3"), steps{"wait": nil}},
-	{"others_found", "", slowFounding(2, "--expect=2"), steps{"wait": nil}},
-	{"founder_refuses", "", func(w *world) {
+	{"WaitingForCoordinator", "", slowFounding(2), steps{"wait": nil}},
+	{"WaitingForPromises", "", slowFounding(0), steps{"wait": nil}},
+	{"WaitingForAcceptance", "", slowFounding(0), steps{"wait": nil}},
+	{"WaitingForFirstAnswer", "", slowFounding(0, "--expect=3"), steps{"wait": nil}},
+	{"OthersFound", "", slowFounding(2, "--expect=2"), steps{"wait": nil}},
+	{"FounderRefuses", "", func(w *world) {
 		founders := w.identities("n1 n2")
 		w.at = founders[0].Name
 		w.cut(w.at, "n3") // only the other founder sees that n3 expects more
@@ -67,29 +67,29 @@ var foundingAdvice = []adviceCase{
 		time.Sleep(3 * time.Second)
 		w.start(w.at, "--expect=2")
 	}, steps{"fix the cause": stops("n3")}},
-	{"too_many_eligible", "n1", starts("n1 n2 n3 n4", "--join-only=", "--expect=2", seeds("n1 n2 n3 n4")), steps{
+	{"TooManyEligible", "n1", starts("n1 n2 n3 n4", "--join-only=", "--expect=2", seeds("n1 n2 n3 n4")), steps{
 		"fewer than 4 are left": func(w *world) { w.stop("n4"); w.ready(three); w.start("n4") },
 		"with --expect 3":       starts("n1 n2 n3 n4", "--expect=3"),
 	}},
-	{"too_few_eligible", "n1", starts("n1 n2", "--expect=3"), steps{
+	{"TooFewEligible", "n1", starts("n1 n2", "--expect=3"), steps{
 		"more nodes with --expect 3": starts("n4", "--join-only=", "--expect=3", seeds("n1")),
 	}},
-	{"not_mutually_visible", "n1", func(w *world) { w.cut("n2", "n3"); w.start(three, "--expect=3") }, steps{
+	{"NotMutuallyVisible", "n1", func(w *world) { w.cut("n2", "n3"); w.start(three, "--expect=3") }, steps{
 		"repair the network": repairsNetwork,
 	}},
-	{"joins_only", "n1", func(w *world) { w.start("n1 n2", "--expect=3"); w.start("n3", "--join-only") }, steps{
+	{"JoinsOnly", "n1", func(w *world) { w.start("n1 n2", "--expect=3"); w.start("n3", "--join-only") }, steps{
 		"start that one with --expect": starts("n3", "--join-only=", "--expect=3"),
 	}},
 
-	{"accepted_genesis_blocks abandon", "n1", func(w *world) {
+	{"AcceptedGenesisBlocks Abandon", "n1", func(w *world) {
 		w.accept(three)
 		w.start("n1")
 		w.startEmpty("n2 n3")
 	}, steps{"start them again with their data": startsOld("n2 n3"), "muster abandon-genesis": nil}},
-	{"accepted_genesis_blocks:abandoned", "n1", func(w *world) { w.accept(three); abandonAtN1(w); w.start("n2 n3") }, steps{
+	{"AcceptedGenesisBlocksAbandoned", "n1", func(w *world) { w.accept(three); abandonAtN1(w); w.start("n2 n3") }, steps{
 		"empty data directories": startsEmpty("n2 n3"),
 	}},
-	{"abandoned_genesis_exists", "n1", func(w *world) {
+	{"AbandonedGenesisExists", "n1", func(w *world) {
 		w.accept(three)
 		w.copy("n1", "n1.old")
 		w.found(three)
@@ -101,7 +101,7 @@ var foundingAdvice = []adviceCase{
 		abandonAtN1(w)
 		w.start("n2 n3")
 	}, steps{"an empty data directory and --join-only": rejoins("n1")}},
-	{"rolled_back", "n1", func(w *world) {
+	{"RolledBack", "n1", func(w *world) {
 		w.identities("n1")
 		w.copy("n1", "n1.old")
 		w.found(three)
@@ -112,49 +112,49 @@ var foundingAdvice = []adviceCase{
 		w.start("n2 n3")
 		w.startOld("n1")
 	}, steps{"an empty data directory and --join-only": rejoins("n1")}},
-	{"co_founder_missing abandon", "n1", func(w *world) {
+	{"CoFounderMissing Abandon", "n1", func(w *world) {
 		w.set(three, "--expect=3")
 		w.accept(three)
 		w.start("n1 n4 n5", "--join-only=", "--expect=3")
 	}, steps{"start it again with its data": starts("n2 n3"), "muster abandon-genesis": nil}},
-	{"waiting_for_holder", "n4", coFounderLost, steps{
-		"run `muster why` on that node": func(w *world) { w.at = "n1"; w.awaitAdvice("co_founder_missing"); w.start("n3") },
+	{"WaitingForHolder", "n4", coFounderLost, steps{
+		"run `muster why` on that node": func(w *world) { w.at = "n1"; w.awaitAdvice("CoFounderMissing"); w.start("n3") },
 	}},
-	{"abandon:each", "n1", coFounderLost, steps{"on each of n1 and n2": func(w *world) {
+	{"AbandonOnEach", "n1", coFounderLost, steps{"on each of n1 and n2": func(w *world) {
 		w.follow("n1", "muster abandon-genesis")
 		w.follow("n2", "muster abandon-genesis")
 	}}},
-	{"co_founder_missing:changed", "n1", func(w *world) { coFounderLost(w); w.start("n3", "--expect=4") }, steps{
+	{"CoFounderMissingChanged", "n1", func(w *world) { coFounderLost(w); w.start("n3", "--expect=4") }, steps{
 		"the same --expect": starts("n3", "--expect=3"),
 	}},
-	{"conflict_accepted_genesis", "n2", func(w *world) { w.accept("n2 n3"); w.found("n1"); w.start("n2") }, steps{
+	{"ConflictAcceptedGenesis", "n2", func(w *world) { w.accept("n2 n3"); w.found("n1"); w.start("n2") }, steps{
 		"an empty data directory and --join-only": rejoins("n2"),
 	}},
-	{"single_after_accept", "n1", func(w *world) { w.accept(three); w.start("n1", "--single", "--seeds=") }, steps{
+	{"SingleAfterAccept", "n1", func(w *world) { w.accept(three); w.start("n1", "--single", "--seeds=") }, steps{
 		"its previous seeds":      starts(three, "--single=", seeds(three)),
 		"an empty data directory": startsEmpty("n1"),
 	}},
-	{"accepted_genesis_blocks:unreadable", "", func(w *world) {
+	{"AcceptedGenesisBlocksUnreadable", "", func(w *world) {
 		founders := w.identities("n1 n2")
 		w.at = founders[0].Name
 		w.mock(founders[1].Name, func(h *wire.Hello) { h.Seeds = []string{"n1:2380", "n2:2380"} }, nil)
 		w.start(w.at, seeds("n1 n2"))
 	}, steps{"start all founders": starts("n1 n2", seeds("n1 n2"))}},
 	// No later format exists yet, so the step makes the record readable instead.
-	{"state_unreadable", "n1", func(w *world) {
+	{"StateUnreadable", "n1", func(w *world) {
 		w.saveAccepted(w.identities("n1"), []byte("a later format"))
 		w.start(three)
 	}, steps{"the version of muster that wrote": func(w *world) { w.stop(three); w.accept(three); w.start(three) }}},
 
-	{"conflict_two_clusters", "n3", func(w *world) { twoSingles(w); w.start("n3", "--join-only") }, steps{
+	{"ConflictTwoClusters", "n3", func(w *world) { twoSingles(w); w.start("n3", "--join-only") }, steps{
 		"stop":                  stops("n2"),
 		"without its addresses": func(w *world) { w.twoClusters = true; w.start("n3", seeds("n1")) },
 	}},
-	{"conflict_two_clusters:member", "n1", func(w *world) { twoSingles(w); w.start("n2", "--single=", seeds("n1 n2")) }, steps{
+	{"ConflictTwoClustersMember", "n1", func(w *world) { twoSingles(w); w.start("n2", "--single=", seeds("n1 n2")) }, steps{
 		"empty data director": rejoins("n2"),
 		"keep both":           func(w *world) { w.twoClusters = true; w.start("n1 n2", "--seeds=") },
 	}},
-	{"cluster_silent", "n2", func(w *world) {
+	{"ClusterSilent", "n2", func(w *world) {
 		w.found("n1")
 		w.block("n1", "n2") // n2 sees the cluster, but can't join it
 		w.start("n2", "--expect=2")
@@ -165,68 +165,68 @@ var foundingAdvice = []adviceCase{
 		"start that node again": starts("n1"),
 		"restart this node":     func(w *world) { w.hasData = false; w.start("n2 n3", "--expect=2") },
 	}},
-	{"pinned", "n3", onlyPinLeft, steps{"start a member of that cluster": startsOld("n1 n2"), "delete": deletePin}},
-	{"seed_pinned", "n1", onlyPinLeft, steps{"delete the pin file": func(w *world) {
+	{"Pinned", "n3", onlyPinLeft, steps{"start a member of that cluster": startsOld("n1 n2"), "delete": deletePin}},
+	{"SeedPinned", "n1", onlyPinLeft, steps{"delete the pin file": func(w *world) {
 		w.hasData = false
 		w.check(os.Remove(w.path("n3.pin")))
 		w.start("n3")
 	}}},
-	{"pin_names_another_cluster", "n3", func(w *world) { onlyPinLeft(w); w.start("n1 n2", seeds("n1 n2")) }, steps{
+	{"PinNamesAnotherCluster", "n3", func(w *world) { onlyPinLeft(w); w.start("n1 n2", seeds("n1 n2")) }, steps{
 		"delete": deletePin,
 	}},
-	{"discovery_failed", "n1", discoverInFile, steps{
+	{"DiscoveryFailed", "n1", discoverInFile, steps{
 		"fix the error": func(w *world) { w.file("peers", "n1:2380\nn2:2380\n") },
 		"--seeds":       starts("n1", seeds("n2")),
 	}},
-	{"discovery_found_nothing", "n1", func(w *world) { w.file("peers", ""); discoverInFile(w) }, steps{
+	{"DiscoveryFoundNothing", "n1", func(w *world) { w.file("peers", ""); discoverInFile(w) }, steps{
 		"correct the settings of --discover": func(w *world) { w.start("n1", "--discover=file:"+w.file("other", "n2:2380\n")) },
 	}},
 }
 
 var joiningAdvice = []adviceCase{
-	{"no_cluster_found", "n4", func(w *world) { w.found("n1"); w.stop("n1"); w.start("n4") }, steps{
+	{"NoClusterFound", "n4", func(w *world) { w.found("n1"); w.stop("n1"); w.start("n4") }, steps{
 		"start a member of that cluster": starts("n1"),
 	}},
-	{"no_cluster_found", "n1", starts("n1 n2", seeds("n1 n2"), "--join-only"), steps{
+	{"NoClusterFound", "n1", starts("n1 n2", seeds("n1 n2"), "--join-only"), steps{
 		"without --join-only": starts("n1 n2", "--join-only="),
 	}},
-	{"no_cluster_found:no_address", "n4", func(w *world) {
+	{"NoClusterFoundNoAddress", "n4", func(w *world) {
 		w.found("n1")
 		w.start("n4", "--seeds=", "--discover=file:"+w.file("peers", ""))
 	}, steps{"--seeds": starts("n4", seeds("n1"))}},
-	{"no_cluster_found:refused seed_refuses fix:token", "n4", func(w *world) {
+	{"NoClusterFoundRefused SeedRefuses RefusedToken", "n4", func(w *world) {
 		w.found("n1", w.tokenFlag())
 		w.start("n4", seeds("n1"))
 	}, steps{"the same token": func(w *world) { w.start("n4", w.tokenFlag()) }}},
-	{"join_pending", "n4", func(w *world) {
+	{"JoinPending", "n4", func(w *world) {
 		w.found("n1")
 		w.firewall.slow("n4", "n1", 2000)
 		w.start("n4")
 	}, steps{"wait": nil}},
-	{"join_pending:unreachable", "n4", func(w *world) { w.found("n1"); w.start("n4", "--peer-advertise=n4:1") }, steps{
+	{"JoinPendingUnreachable", "n4", func(w *world) { w.found("n1"); w.start("n4", "--peer-advertise=n4:1") }, steps{
 		"--peer-advertise": starts("n4", "--peer-advertise=n4:2380"),
 	}},
-	{"join_pending:no_leader", "n2", twoWiped, steps{"run `muster why` on a member that has its data": func(w *world) {
+	{"JoinPendingNoLeader", "n2", twoWiped, steps{"run `muster why` on a member that has its data": func(w *world) {
 		w.at = "n1"
-		w.awaitAdvice("no_quorum_reachable:lost")
+		w.awaitAdvice("NoQuorumReachableLost")
 		reformAtN1(w)
 	}}},
-	{"join_refused", "n4", func(w *world) { w.found("n1"); w.start("n4", "--name=n1") }, steps{
+	{"JoinRefused", "n4", func(w *world) { w.found("n1"); w.start("n4", "--name=n1") }, steps{
 		"fix the cause": startsEmpty("n4", "--name=n4"),
 	}},
-	{"not_approved", "n1", func(w *world) {
+	{"NotApproved", "n1", func(w *world) {
 		w.found("n1")
 		w.run("n1", "policy set join=approved")
 		w.start("n4")
 	}, steps{"muster approve": nil, "stop it": stops("n4")}},
-	{"not_approved:taken", "n1", func(w *world) {
+	{"NotApprovedTaken", "n1", func(w *world) {
 		w.found(three)
 		w.run("n1", "policy set join=approved")
 		w.startEmpty("n3", "--name=n9")
 	}, steps{"with that name and an empty data directory": startsEmpty("n3", "--name=n3")}},
-	{"rate_limited", "n4", joinQueue, steps{"wait": nil}},
-	{"joins_wait", "n1", joinQueue, steps{"wait": nil}},
-	{"waiting_for_leader", "n4", func(w *world) {
+	{"RateLimited", "n4", joinQueue, steps{"wait": nil}},
+	{"JoinsWait", "n1", joinQueue, steps{"wait": nil}},
+	{"WaitingForLeader", "n4", func(w *world) {
 		slowSnapshot(w)
 		w.until("n4 is added", func() bool { return !w.status("n4").ClusterID.IsZero() })
 		w.block("n1", "n4")

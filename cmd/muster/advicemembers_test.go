@@ -17,24 +17,24 @@ import (
 )
 
 var memberAdvice = []adviceCase{
-	{"standby", "n1", withStandby, steps{"add members": starts("n5")}},
-	{"standby", "n1", func(w *world) { w.found("n1"); w.run("n1", "policy set target-voters=1"); w.join("n2 n3") }, steps{
+	{"Standby", "n1", withStandby, steps{"add members": starts("n5")}},
+	{"Standby", "n1", func(w *world) { w.found("n1"); w.run("n1", "policy set target-voters=1"); w.join("n2 n3") }, steps{
 		"raise target-voters": runs("policy set target-voters=3"),
 	}},
-	{"announced", "n1", func(w *world) { w.found("n1"); w.announce("n4") }, steps{"start it": starts("n4"), "muster remove": nil}},
-	{"announced_learner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4") }, steps{"muster promote": nil}},
-	{"needs_member", "n1", func(w *world) { w.found("n1"); w.join("n2") }, steps{"add a third member": starts("n3")}},
-	{"needs_pair", "n1", func(w *world) { learnerDown(w); w.join("n3") }, steps{"add a member": starts("n4")}},
-	{"not_active again:start", "n1", learnerDown, steps{"start it again": starts("n2"), "muster remove": nil}},
-	{"not_stable", "n1", func(w *world) { w.found("n1"); w.start("n2 n3") }, steps{"wait": nil}},
-	{"not_stable:slow", "n1", func(w *world) {
+	{"Announced", "n1", func(w *world) { w.found("n1"); w.announce("n4") }, steps{"start it": starts("n4"), "muster remove": nil}},
+	{"AnnouncedLearner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4") }, steps{"muster promote": nil}},
+	{"NeedsMember", "n1", func(w *world) { w.found("n1"); w.join("n2") }, steps{"add a third member": starts("n3")}},
+	{"NeedsPair", "n1", func(w *world) { learnerDown(w); w.join("n3") }, steps{"add a member": starts("n4")}},
+	{"NotActive StartAgain", "n1", learnerDown, steps{"start it again": starts("n2"), "muster remove": nil}},
+	{"NotStable", "n1", func(w *world) { w.found("n1"); w.start("n2 n3") }, steps{"wait": nil}},
+	{"NotStableSlow", "n1", func(w *world) {
 		w.found("n1")
 		w.join("n2")
 		slowDisk(w, "n2")
 		w.start("n3")
 	}, steps{"repair": repairsDisks}},
-	{"voter_stalled:slow", "n1", func(w *world) { w.found(three); slowDisk(w, "n3") }, steps{"repair": repairsDisks}},
-	{"catching_up", "n1", func(w *world) {
+	{"VoterStalledSlow", "n1", func(w *world) { w.found(three); slowDisk(w, "n3") }, steps{"repair": repairsDisks}},
+	{"CatchingUp", "n1", func(w *world) {
 		w.set(three, "--election-timeout=10s")
 		learnerDown(w)
 		for i := range 96 {
@@ -44,47 +44,47 @@ var memberAdvice = []adviceCase{
 		w.join("n3")
 		w.start("n2")
 	}, steps{"wait": nil}},
-	{"would_lose_quorum start:down", "n1", func(w *world) { down("n3")(w); w.join("n4 n5") }, steps{
+	{"WouldLoseQuorum StartVoters", "n1", func(w *world) { down("n3")(w); w.join("n4 n5") }, steps{
 		"start the voters that are down": starts("n3"),
 	}},
-	{"would_lose_quorum start:stalled", "n1", func(w *world) {
+	{"WouldLoseQuorum RepairVoters", "n1", func(w *world) {
 		w.found(three)
 		w.run("n1", "pause")
 		w.join("n4 n5")
 		w.breakDisk("n3", "log", diskFault{delay: time.Hour})
 		w.check(w.put("n1", "key", 1))
-		w.awaitAdvice("again:repair")
+		w.awaitAdvice("RepairDisk")
 		w.run("n1", "resume")
 	}, steps{"repair the stalled disks of n3": repairsDisks}},
-	{"spread_would_lose_quorum", "n1", func(w *world) { w.zones("a a b c"); down("n3")(w); w.join("n4") }, steps{
+	{"SpreadWouldLoseQuorum", "n1", func(w *world) { w.zones("a a b c"); down("n3")(w); w.join("n4") }, steps{
 		"start the voters that are down": starts("n3"),
 	}},
-	{"voter_silent remove:after_adding", "n1", down("n3"), steps{"start it again": starts("n3"), "add a member": addAndRemove}},
-	{"voter_silent remove:now", "n1", func(w *world) { withStandby(w); w.stop("n3") }, steps{"muster remove": nil}},
-	{"no_standby", "n1", func(w *world) { down("n3")(w); w.run("n1", "policy set dead-after=5s") }, steps{
+	{"VoterSilent RemoveAfterAdding", "n1", down("n3"), steps{"start it again": starts("n3"), "add a member": addAndRemove}},
+	{"VoterSilent RemoveNow", "n1", func(w *world) { withStandby(w); w.stop("n3") }, steps{"muster remove": nil}},
+	{"NoStandby", "n1", func(w *world) { down("n3")(w); w.run("n1", "policy set dead-after=5s") }, steps{
 		"start it again": starts("n3"),
 		"add a member":   addAndRemove,
 	}},
-	{"first:disk disk_full", "n1", func(w *world) {
+	{"diskFirst DiskFull", "n1", func(w *world) {
 		logWith(diskFault{write: syscall.ENOSPC})(w)
 		w.run("n1", "policy set dead-after=5s")
 	}, steps{"free some space": repairsDisks}},
-	{"name_conflict", "n1", func(w *world) { w.found("n1"); w.start("n4", "--name=n1") }, steps{
+	{"NameConflict", "n1", func(w *world) { w.found("n1"); w.start("n4", "--name=n1") }, steps{
 		"stop the node at n4:2380":                   stops("n4"),
 		"another --name and an empty data directory": startsEmpty("n4", "--name=n4"),
 	}},
-	{"name_conflict:silent", "n1", namesakeOfN3("dead-after=20s"), steps{"wait": nil}},
-	{"name_conflict:never", "n1", namesakeOfN3("dead-after=never"), steps{"muster remove": nil}},
-	{"not_active:replaced", "n1", namesakeOfN3("dead-after=5s"), steps{"muster remove": func(w *world) {
+	{"NameConflictSilent", "n1", namesakeOfN3("dead-after=20s"), steps{"wait": nil}},
+	{"NameConflictNever", "n1", namesakeOfN3("dead-after=never"), steps{"muster remove": nil}},
+	{"NotActiveReplaced", "n1", namesakeOfN3("dead-after=5s"), steps{"muster remove": func(w *world) {
 		if _, err := w.try("n1", "remove n3"); err == nil || !strings.Contains(err.Error(), "both named n3") {
 			w.t.Fatalf("removal by an ambiguous name: %v", err)
 		}
 		w.follow("n1", "muster remove")
 	}}},
-	{"replaces_living", "n1", func(w *world) { namesakeOfN3("dead-after=5s")(w); w.ready("n4"); w.start("n3") }, steps{
+	{"ReplacesLiving", "n1", func(w *world) { namesakeOfN3("dead-after=5s")(w); w.ready("n4"); w.start("n3") }, steps{
 		"muster remove": func(w *world) { w.follow("n1", "muster remove"); w.stopRemoved() },
 	}},
-	{"replaces_living:silent", "n1", func(w *world) {
+	{"ReplacesLivingSilent", "n1", func(w *world) {
 		namesakeOfN3("dead-after=1h")(w)
 		w.run("n1", "pause") // so that the new node joins, but is not promoted
 		w.run("n1", "policy set dead-after=5s")
@@ -92,25 +92,25 @@ var memberAdvice = []adviceCase{
 		w.run("n1", "policy set dead-after=1h")
 		w.run("n1", "resume")
 	}, steps{"muster remove": nil}},
-	{"voter_wiped", "n1", func(w *world) { slowSnapshotIn(w, three, "n3"); w.startEmpty("n3") }, steps{"wait": nil}},
-	{"kept_for_floor", "n1", func(w *world) {
+	{"VoterWiped", "n1", func(w *world) { slowSnapshotIn(w, three, "n3"); w.startEmpty("n3") }, steps{"wait": nil}},
+	{"KeptForFloor", "n1", func(w *world) {
 		w.policy.Floor = 4
 		w.found("n1 n2 n3 n4")
 	}, steps{"muster policy set": nil}},
-	{"zone_has_half", "n1", func(w *world) { w.zones("a a b"); w.found(three) }, steps{
+	{"ZoneHasHalf", "n1", func(w *world) { w.zones("a a b"); w.found(three) }, steps{
 		"three zones": starts("n4", "--zone=c"),
 	}},
-	{"removal_waits", "n1", func(w *world) {
+	{"RemovalWaits", "n1", func(w *world) {
 		withStandby(w)
 		w.run("n1", "policy set dead-after=5s remove-after=10s")
 		w.stop("n3 n4")
 	}, steps{"start it again": starts("n4"), "muster remove": nil}},
-	{"leader_zone_waits", "n1", func(w *world) {
+	{"LeaderZoneWaits", "n1", func(w *world) {
 		w.zones("a b c")
 		down("n2")(w)
 		w.run("n1", "policy set leader-zones=b")
 	}, steps{"make sure that n2 runs": starts("n2")}},
-	{"leader_zone_empty", "n1", func(w *world) {
+	{"LeaderZoneEmpty", "n1", func(w *world) {
 		w.zones("a b c d")
 		w.found(three)
 		w.run("n1", "policy set leader-zones=d")
@@ -118,7 +118,7 @@ var memberAdvice = []adviceCase{
 		"change leader-zones": runs("policy set leader-zones=b"),
 		"add a member there":  func(w *world) { w.join("n4"); w.run("n1", "remove n3"); w.stopRemoved() },
 	}},
-	{"paused held_by_pause", "n1", func(w *world) { w.found("n1"); w.run("n1", "pause"); w.join("n2 n3") }, steps{
+	{"Paused HeldByPause", "n1", func(w *world) { w.found("n1"); w.run("n1", "pause"); w.join("n2 n3") }, steps{
 		"muster resume": nil,
 	}},
 }
@@ -126,28 +126,28 @@ var memberAdvice = []adviceCase{
 // refusalAdvice holds the advice in the errors of commands. After the step, the command in
 // world.refused must succeed.
 var refusalAdvice = []adviceCase{
-	{"below_floor", "n1", func(w *world) { down("n3")(w); w.refused = "remove n3" }, steps{
+	{"BelowFloor", "n1", func(w *world) { down("n3")(w); w.refused = "remove n3" }, steps{
 		"add a member":      starts("n4"),
 		"muster policy set": nil,
 		"--below-floor":     func(w *world) { w.refused += " --below-floor" },
 	}},
-	{"would_lose_quorum:remove", "n1", func(w *world) { down("n3")(w); w.refused = "remove n2 --below-floor" }, steps{
+	{"WouldLoseQuorumRemove", "n1", func(w *world) { down("n3")(w); w.refused = "remove n2 --below-floor" }, steps{
 		"start the members that are down": starts("n3"),
 		"remove those first":              runs("remove n3 --below-floor"),
 	}},
-	{"last_voter", "n1", func(w *world) { learnerDown(w); w.refused = "remove n1" }, steps{
+	{"LastVoter", "n1", func(w *world) { learnerDown(w); w.refused = "remove n1" }, steps{
 		"start a learner": func(w *world) { w.join("n2"); w.at = "n2" },
 	}},
-	{"last_voter:second", "n1", func(w *world) {
+	{"LastVoterSecond", "n1", func(w *world) {
 		slowSnapshotIn(w, "n1 n2", "n3")
 		w.start("n3")
-		w.awaitAdvice("snapshot_sending")
+		w.awaitAdvice("SnapshotSending")
 		w.refused = "remove n2 --below-floor"
 	}, steps{"wait": nil, "remove the learners first": func(w *world) { w.run("n1", "remove n3"); w.stop("n3") }}},
-	{"not_there", "n1", func(w *world) { w.found("n1"); w.refused = "promote " + w.announce("n4").String() }, steps{
+	{"NotThere", "n1", func(w *world) { w.found("n1"); w.refused = "promote " + w.announce("n4").String() }, steps{
 		"start a node with that peer address": starts("n4"),
 	}},
-	{"not_learner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n1" }, steps{
+	{"NotLearner", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n1" }, steps{
 		"muster members": func(w *world) {
 			for line := range strings.Lines(w.follow("n1", "muster members")) {
 				if strings.Contains(line, "learner") {
@@ -156,16 +156,16 @@ var refusalAdvice = []adviceCase{
 			}
 		},
 	}},
-	{"not_learner:wanted", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n4" }, steps{
+	{"NotLearnerWanted", "n1", func(w *world) { w.found("n1"); w.announce("n4"); w.join("n4"); w.refused = "promote n4" }, steps{
 		"muster why": func(w *world) {
 			w.refused = ""
-			w.awaitAdvice("needs_member")
+			w.awaitAdvice("NeedsMember")
 			w.start("n5")
 			w.until("n4 votes", func() bool { return w.status("n4").Self.Role == cluster.Voter })
 		},
 	}},
-	{"no_candidate", "n1", func(w *world) { w.found("n1"); w.refused = "transfer" }, steps{"add members": starts("n2 n3")}},
-	{"no_candidate:named", "n1", func(w *world) { down("n3")(w); w.refused = "transfer n3" }, steps{
+	{"NoCandidate", "n1", func(w *world) { w.found("n1"); w.refused = "transfer" }, steps{"add members": starts("n2 n3")}},
+	{"NoCandidateNamed", "n1", func(w *world) { down("n3")(w); w.refused = "transfer n3" }, steps{
 		"name a voter that responds": func(w *world) { w.refused = "transfer n2" },
 	}},
 }

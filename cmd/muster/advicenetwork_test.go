@@ -16,69 +16,69 @@ import (
 )
 
 var networkAdvice = []adviceCase{
-	{"no_quorum_reachable", "n1", down("n2 n3"), steps{
+	{"NoQuorumReachable", "n1", down("n2 n3"), steps{
 		"start 1 of the missing members": starts("n2"),
 		"muster recover force-new":       reformAtN1,
 	}},
-	{"no_quorum_reachable", "n3", func(w *world) { w.found(three); w.cut("n3", "n1 n2") }, steps{
+	{"NoQuorumReachable", "n3", func(w *world) { w.found(three); w.cut("n3", "n1 n2") }, steps{
 		"repair the network": repairsNetwork,
 	}},
-	{"no_quorum_reachable", "n1", func(w *world) {
+	{"NoQuorumReachable", "n1", func(w *world) {
 		w.found("n1 n2")
 		w.stop("n1 n2")
 		w.start("n1", "--peer-listen=n1:2381")
 		w.start("n2", "--peer-listen=n2:2381")
 	}, steps{"restart this node with those in --seeds": starts("n1", "--seeds=n2:2381")}},
-	{"no_quorum_reachable:lost other_node_there:no_leader", "n1", twoWiped, steps{
+	{"NoQuorumReachableLost OtherNodeThereNoLeader", "n1", twoWiped, steps{
 		"start the members with them": startsOld("n2 n3"),
 		"muster recover force-new":    reformAtN1,
 	}},
-	{"no_quorum_reachable:lost", "n1", func(w *world) { w.found("n1 n2"); w.startEmpty("n2") }, steps{
+	{"NoQuorumReachableLost", "n1", func(w *world) { w.found("n1 n2"); w.startEmpty("n2") }, steps{
 		"muster recover force-new": reformAtN1,
 	}},
-	{"no_quorum_reachable:network", "n3", func(w *world) { w.found(three); w.cut("n3", "n1"); w.block("n3", "n2") }, steps{
+	{"NoQuorumReachableNetwork", "n3", func(w *world) { w.found(three); w.cut("n3", "n1"); w.block("n3", "n2") }, steps{
 		"repair the network": repairsNetwork,
 	}},
-	{"no_quorum_reachable:refused peer_refuses fix:cluster_name", "n3", func(w *world) {
+	{"NoQuorumReachableRefused PeerRefuses RefusedCluster", "n3", func(w *world) {
 		w.found(three)
 		w.start("n3", "--cluster=other")
 	}, steps{"the same --cluster": starts("n3", "--cluster=")}},
-	{"no_leader", "n2", func(w *world) { w.found(three); w.start(three) }, steps{"wait": nil}},
-	{"no_leader:stuck", "n3", func(w *world) { w.found(three); w.block("n2", "n3"); w.stop("n1") }, steps{
+	{"NoLeader", "n2", func(w *world) { w.found(three); w.start(three) }, steps{"wait": nil}},
+	{"NoLeaderStuck", "n3", func(w *world) { w.found(three); w.block("n2", "n3"); w.stop("n1") }, steps{
 		"repair the connections": repairsNetwork,
 	}},
-	{"leader_not_heard", "n3", func(w *world) { w.found(three); w.block("n1", "n3") }, steps{
+	{"LeaderNotHeard", "n3", func(w *world) { w.found(three); w.block("n1", "n3") }, steps{
 		"repair the network from n1 to n3": repairsNetwork,
 	}},
-	{"peer_unreachable", "n2", down("n3"), steps{"start it": starts("n3")}},
-	{"link_down peer_unreachable:runs", "n2", func(w *world) { w.found(three); w.cut("n2", "n3") }, steps{
+	{"PeerUnreachable", "n2", down("n3"), steps{"start it": starts("n3")}},
+	{"LinkDown PeerUnreachableRuns", "n2", func(w *world) { w.found(three); w.cut("n2", "n3") }, steps{
 		"repair the network between n2 and n3": repairsNetwork,
 	}},
-	{"one_way_link one_way_link:silent one_way_link:members", "n1", func(w *world) { w.found(three); w.block("n2", "n3") }, steps{
+	{"OneWayLink OneWayLinkSilent OneWayLinkMembers", "n1", func(w *world) { w.found(three); w.block("n2", "n3") }, steps{
 		"repair the network from n2 to n3": repairsNetwork,
 	}},
-	{"peer_joining", "n1", mockMember(func(h *wire.Hello) { h.ClusterID, h.Stage = cluster.ClusterID{}, wire.Blank }, ""), steps{
+	{"PeerJoining", "n1", mockMember(func(h *wire.Hello) { h.ClusterID, h.Stage = cluster.ClusterID{}, wire.Blank }, ""), steps{
 		"wait": starts("n3"),
 	}},
-	{"peer_moving", "n1", mockMember(nil, wire.RefusedMoving), steps{"runs at one address only": starts("n3")}},
-	{"clock_skew", "n1", mockMember(func(h *wire.Hello) { h.Now = time.Now().Add(time.Minute).UnixMilli() }, ""), steps{
+	{"PeerMoving", "n1", mockMember(nil, wire.RefusedMoving), steps{"runs at one address only": starts("n3")}},
+	{"ClockSkew", "n1", mockMember(func(h *wire.Hello) { h.Now = time.Now().Add(time.Minute).UnixMilli() }, ""), steps{
 		"synchronize the clocks": starts("n3"),
 	}},
 }
 
 var connectionAdvice = []adviceCase{
-	{"peer_refused fix:token", "n1", func(w *world) { w.found("n1", w.tokenFlag()); w.start("n4") }, steps{
+	{"PeerRefused RefusedToken", "n1", func(w *world) { w.found("n1", w.tokenFlag()); w.start("n4") }, steps{
 		"the same token": func(w *world) { w.start("n4", w.tokenFlag()) },
 	}},
-	{"other_node_there", "n1", func(w *world) { w.found(three); w.startEmpty("n3", "--name=n9") }, steps{
+	{"OtherNodeThere", "n1", func(w *world) { w.found(three); w.startEmpty("n3", "--name=n9") }, steps{
 		"muster remove": func(w *world) { time.Sleep(5 * time.Second); w.follow("n1", "muster remove") },
 	}},
-	{"other_node_there", "n1", func(w *world) { w.found(three); w.block("n3", "n1 n2"); w.startEmpty("n3") }, steps{
+	{"OtherNodeThere", "n1", func(w *world) { w.found(three); w.block("n3", "n1 n2"); w.startEmpty("n3") }, steps{
 		"start n3 again with its data directory": func(w *world) { w.startOld("n3"); w.repairNetwork() },
 		"a new node with the same name":          repairsNetwork,
 	}},
 	// n1 must not be told to re-form a cluster that works without it.
-	{"other_node_there:member no_quorum_reachable", "n1", func(w *world) {
+	{"OtherNodeThereMember NoQuorumReachable", "n1", func(w *world) {
 		withStandby(w)
 		w.stop("n1")
 		w.retry("n4", "remove n1")
@@ -89,19 +89,19 @@ var connectionAdvice = []adviceCase{
 		w.cut("n1", "n4")
 		w.start("n1", "--seeds=")
 	}, steps{"start this node with an empty": func(w *world) { w.rejoin("n1"); w.repairNetwork() }}},
-	{"other_node_there:returned", "n1", func(w *world) {
+	{"OtherNodeThereReturned", "n1", func(w *world) {
 		w.found(three)
 		w.run("n1", "pause")
 		w.startEmpty("n3")
 		w.ready("n3")
 		w.startOld("n3")
 	}, steps{"muster remove": nil}},
-	{"removed_knocks fix:removed", "n1", removedWhileDown, steps{
+	{"RemovedKnocks RefusedRemoved", "n1", removedWhileDown, steps{
 		"an empty data directory and --join-only": rejoins("n4"),
 		"stop n4": func(w *world) { w.stop("n4"); time.Sleep(5 * time.Minute) },
 	}},
-	{"removed", "n4", removedWhileDown, steps{"an empty data directory and --join-only": rejoins("n4")}},
-	{"rolled_back:stopped fix:rolled_back", "n1", func(w *world) {
+	{"Removed", "n4", removedWhileDown, steps{"an empty data directory and --join-only": rejoins("n4")}},
+	{"RolledBackStopped RefusedRolledBack", "n1", func(w *world) {
 		w.found("n1") // with --single, which would found a second cluster on an empty directory
 		w.join("n2 n3")
 		w.stop("n1")
@@ -109,40 +109,40 @@ var connectionAdvice = []adviceCase{
 		w.join("n1")
 		w.startOld("n1")
 	}, steps{"start n1 with an empty data directory and --join-only": rejoins("n1")}},
-	{"peer_rolled_back", "n1", mockMember(func(h *wire.Hello) { h.Boots = []string{"another start"} }, ""), steps{
+	{"PeerRolledBack", "n1", mockMember(func(h *wire.Hello) { h.Boots = []string{"another start"} }, ""), steps{
 		"start n3 with an empty data directory and --join-only": rejoins("n3"),
 	}},
-	{"fix:copied_disk", "n3", func(w *world) { w.identities("n2"); w.copy("n2", "n3"); oddFounder("--name=n2")(w) }, steps{
+	{"RefusedCopy", "n3", func(w *world) { w.identities("n2"); w.copy("n2", "n3"); oddFounder("--name=n2")(w) }, steps{
 		"stop the copy": startsEmpty("n3", "--name=n3"),
 	}},
-	{"old_generation fix:old_generation", "n2", reformedAt("n1"), steps{"start n2 with an empty": rejoins("n2")}},
-	{"peer_refused fix:old_generation", "n1", reformedAt("n1"), steps{"start n2 with an empty": rejoins("n2")}},
-	{"fix:generation_conflict", "n1", reformedAt("n1 n2"), steps{"keep one of the two clusters": rejoins("n2")}},
-	{"fix:new_generation", "n1", mockMember(nil, wire.RefusedNewGeneration), steps{"start n3 with an empty": rejoins("n3")}},
-	{"fix:cluster_id", "n1", mockMember(nil, wire.RefusedClusterID), steps{"an empty data directory": rejoins("n3")}},
-	{"fix:protocol_version", "n1", mockMember(func(h *wire.Hello) { h.Protocol = 99 }, ""), steps{"run releases": starts("n3")}},
-	{"fix:incarnation", "n1", mockMember(nil, wire.RefusedIncarnation), steps{"start it with an empty": rejoins("n3")}},
-	{"fix:unknown_member", "n1", mockMember(nil, wire.RefusedUnknown), steps{"the seeds of this cluster": starts("n3")}},
-	{"fix", "n1", mockMember(nil, wire.RefusedMalformed), steps{"run the same release": starts("n3")}},
-	{"fix:busy", "n1", mockMember(nil, wire.RefusedBusy), steps{"wait": starts("n3")}},
-	{"fix:not_me", "n3", func(w *world) {
+	{"OldGeneration RefusedOldGeneration", "n2", reformedAt("n1"), steps{"start n2 with an empty": rejoins("n2")}},
+	{"PeerRefused RefusedOldGeneration", "n1", reformedAt("n1"), steps{"start n2 with an empty": rejoins("n2")}},
+	{"RefusedGenerationConflict", "n1", reformedAt("n1 n2"), steps{"keep one of the two clusters": rejoins("n2")}},
+	{"RefusedNewGeneration", "n1", mockMember(nil, wire.RefusedNewGeneration), steps{"start n3 with an empty": rejoins("n3")}},
+	{"RefusedClusterID", "n1", mockMember(nil, wire.RefusedClusterID), steps{"an empty data directory": rejoins("n3")}},
+	{"RefusedProtocol", "n1", mockMember(func(h *wire.Hello) { h.Protocol = 99 }, ""), steps{"run releases": starts("n3")}},
+	{"RefusedIncarnation", "n1", mockMember(nil, wire.RefusedIncarnation), steps{"start it with an empty": rejoins("n3")}},
+	{"RefusedUnknown", "n1", mockMember(nil, wire.RefusedUnknown), steps{"the seeds of this cluster": starts("n3")}},
+	{"defaultFix", "n1", mockMember(nil, wire.RefusedMalformed), steps{"run the same release": starts("n3")}},
+	{"RefusedBusy", "n1", mockMember(nil, wire.RefusedBusy), steps{"wait": starts("n3")}},
+	{"RefusedNotMe", "n3", func(w *world) {
 		w.found("n1 n2 n3")
 		w.startEmpty("n3", "--single", "--seeds=")
 	}, steps{"which expects another node": startsOld("n3")}},
 
-	{"tls_certificate_expired", "n4", joinWithTLS(-time.Hour, time.Second), steps{"renew the certificate": renewCertificate}},
-	{"tls_not_yet_valid", "n4", joinWithTLS(15*time.Second, time.Hour), steps{"wait": nil, "another certificate": renewCertificate}},
-	{"tls_certificate_refused", "n4", joinWithTLS(-time.Hour, time.Hour, x509.ExtKeyUsageServerAuth), steps{
+	{"TLSCertificateExpired", "n4", joinWithTLS(-time.Hour, time.Second), steps{"renew the certificate": renewCertificate}},
+	{"TLSNotYetValid", "n4", joinWithTLS(15*time.Second, time.Hour), steps{"wait": nil, "another certificate": renewCertificate}},
+	{"TLSCertificateRefused", "n4", joinWithTLS(-time.Hour, time.Hour, x509.ExtKeyUsageServerAuth), steps{
 		"serverAuth and clientAuth": renewCertificate,
 	}},
-	{"tls_files", "n4", func(w *world) { joinWithTLS(-time.Hour, time.Hour)(w); w.file("n4.crt", "no certificate") }, steps{
+	{"TLSFiles", "n4", func(w *world) { joinWithTLS(-time.Hour, time.Hour)(w); w.file("n4.crt", "no certificate") }, steps{
 		"fix the files": renewCertificate,
 	}},
-	{"tls_unknown_authority", "n4", func(w *world) {
+	{"TLSUnknownAuthority", "n4", func(w *world) {
 		joinWithTLS(-time.Hour, time.Hour)(w)
 		testcert.New(w.t, "other").Renew(w.keyPair("n4"), "n4", -time.Hour, time.Hour)
 	}, steps{"certificates of the same authority": renewCertificate}},
-	{"tls_expected", "n4", func(w *world) { w.found("n1", "--peer-auto-tls"); w.start("n4") }, steps{
+	{"TLSExpected", "n4", func(w *world) { w.found("n1", "--peer-auto-tls"); w.start("n4") }, steps{
 		"all with --peer-auto-tls": starts("n4", "--peer-auto-tls"),
 		"all without":              starts("n1", "--peer-auto-tls="),
 	}},

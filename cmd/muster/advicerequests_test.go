@@ -12,7 +12,7 @@ import (
 )
 
 var requestAdvice = []adviceCase{
-	{"responses_waiting", "n1", listsSlowly, steps{
+	{"ResponsesWaiting", "n1", listsSlowly, steps{
 		"stop it":                          func(w *world) { w.lister.stop() },
 		"read in pages":                    func(w *world) { w.lister.stop(); w.list(1) },
 		"a larger --response-memory-bytes": func(w *world) { w.join("n1", "--response-memory-bytes=100000000") },

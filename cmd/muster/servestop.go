@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server"
 )
 
@@ -79,7 +80,7 @@ func lateError(srv *server.Server) error {
 	}
 	cause := "the disk is too slow to close the files"
 	for _, r := range srv.Why() {
-		if r.Code == "disk_stalled" || r.Code == "apply_stalled" {
+		if r.Code == event.CodeDiskStalled || r.Code == event.CodeApplyStalled {
 			cause = r.Text
 		}
 	}

@@ -93,9 +93,9 @@ func idOf(name string, ms []event.Witness) cluster.NodeID {
 // reason that was already printed or that a more informative reason covers. links holds the
 // connection problems found by comparing all members' reports.
 func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason) []event.Reason {
-	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == "no_quorum_reachable" })
+	named := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == event.CodeNoQuorumReachable })
 	return slices.DeleteFunc(slices.Clone(reasons), func(r event.Reason) bool {
-		if r.Code == "peer_unreachable" && named {
+		if r.Code == event.CodePeerUnreachable && named {
 			return true
 		}
 		if slices.ContainsFunc(printed, func(s event.Reason) bool {
@@ -103,7 +103,7 @@ func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason
 		}) {
 			return true
 		}
-		if r.Code == "vote_split" && slices.ContainsFunc(links, func(l event.Reason) bool { return l.Code == r.Code }) {
+		if r.Code == event.CodeVoteSplit && slices.ContainsFunc(links, func(l event.Reason) bool { return l.Code == r.Code }) {
 			return true
 		}
 		return aboutLink(r) && slices.ContainsFunc(links, func(l event.Reason) bool {
@@ -113,7 +113,14 @@ func withoutRepeats(owner cluster.NodeID, reasons, links, printed []event.Reason
 }
 
 func aboutLink(r event.Reason) bool {
-	return r.Code == "peer_unreachable" || r.Code == "one_way_link" || r.Code == "link_down"
+	return r.Code == event.CodePeerUnreachable || r.Code == event.CodeOneWayLink || r.Code == event.CodeLinkDown
+}
+
+// explainsSilence lists further reasons that say why a member does not respond.
+var explainsSilence = []string{
+	event.CodePeerJoining, event.CodePeerMoving, event.CodePeerRefuses, event.CodePeerRefused, event.CodePeerRolledBack,
+	event.CodePeerDamaged, event.CodeOtherNodeThere, event.CodeVoterWiped, event.CodeTLSCertificateExpired, event.CodeTLSFiles,
+	event.CodeTLSNotYetValid, event.CodeTLSUnknownAuthority, event.CodeTLSCertificateRefused, event.CodeTLSExpected,
 }
 
 // notAsked returns a line that names the members that did not respond, or "". A member is
@@ -129,8 +136,7 @@ func notAsked(why server.WhyAnswer) string {
 	var parts []string
 	for _, m := range why.Survey.Members {
 		explained := slices.ContainsFunc(printed, func(r event.Reason) bool {
-			aboutPeer := aboutLink(r) || strings.HasPrefix(r.Code, "peer_") || r.Code == "other_node_there" || r.Code == "voter_wiped" || strings.HasPrefix(r.Code, "tls_")
-			return r.Peer == m.ID && aboutPeer
+			return r.Peer == m.ID && (aboutLink(r) || slices.Contains(explainsSilence, r.Code))
 		})
 		if m.Err != "" && !explained {
 			parts = append(parts, fmt.Sprintf("%s (%s)", m.Name, m.Err))

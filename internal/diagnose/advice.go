@@ -18,14 +18,14 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 		addRunning(running, w.Reach)
 	}
 	for _, r := range own {
-		if r.Code == "one_way_link" {
+		if r.Code == event.CodeOneWayLink {
 			running[r.Peer] = true
 		}
 	}
 	reports := append([]event.Witness{{ID: status.Self.ID, Name: status.Self.Name, Reasons: own}}, survey.Members...)
 	for _, w := range reports {
 		adviseRepair(status, w.Name, w.Reasons, running)
-		if slices.ContainsFunc(w.Reasons, func(r event.Reason) bool { return r.Code == "disk_stalled" || r.Code == "disk_full" }) {
+		if has(w.Reasons, event.CodeDiskStalled) || has(w.Reasons, event.CodeDiskFull) {
 			adviseDisk(w, reports)
 		}
 	}
@@ -36,8 +36,8 @@ func Reconcile(status *cluster.Status, own []event.Reason, survey *event.Survey)
 func adviseDisk(member event.Witness, reports []event.Witness) {
 	for _, w := range reports {
 		for i, r := range w.Reasons {
-			if r.Peer == member.ID && r.Code != "peer_unreachable" && slices.Contains(absenceCodes, r.Code) {
-				w.Reasons[i].WayOut = fill(adviceParts["first:disk"], []any{"name", member.Name})
+			if r.Peer == member.ID && r.Code != event.CodePeerUnreachable && slices.Contains(absenceCodes, r.Code) {
+				w.Reasons[i].WayOut = string(diskFirst(member.Name))
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func addRunning(running map[cluster.NodeID]bool, report *cluster.Reach) {
 func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reason, running map[cluster.NodeID]bool) {
 	disconnected := map[cluster.NodeID]bool{}
 	for _, r := range reasons {
-		if running[r.Peer] && (r.Code == "peer_unreachable" || r.Code == "one_way_link") {
+		if running[r.Peer] && (r.Code == event.CodePeerUnreachable || r.Code == event.CodeOneWayLink) {
 			disconnected[r.Peer] = true
 		}
 	}
@@ -80,35 +80,34 @@ func adviseRepair(status *cluster.Status, reporter string, reasons []event.Reaso
 		peer, known := status.Member(r.Peer)
 		switch {
 		case known && disconnected[r.Peer] && slices.Contains(absenceCodes, r.Code):
-			reasons[i].WayOut = Reason("peer_unreachable:runs", "name", peer.Name, "member", reporter).WayOut
-		case r.Code == "no_quorum_reachable" && len(disconnected) > 0 && up > voters/2:
-			reasons[i].WayOut = Reason("no_quorum_reachable:network", "member", reporter).WayOut
+			reasons[i].WayOut = string(PeerUnreachableRuns(peer.Name, reporter))
+		case r.Code == event.CodeNoQuorumReachable && len(disconnected) > 0 && up > voters/2:
+			reasons[i].WayOut = string(NoQuorumReachableNetwork(reporter))
 		}
 	}
 }
 
 // absenceCodes lists the reasons whose advice assumes that a member may be down.
-var absenceCodes = []string{"peer_unreachable", "voter_silent", "no_standby", "not_active", "removal_waits"}
+var absenceCodes = []string{
+	event.CodePeerUnreachable, event.CodeVoterSilent, event.CodeNoStandby, event.CodeNotActive, event.CodeRemovalWaits,
+}
 
 // AfterElection changes the advice of the reasons, in place, to say that the cluster needs a
 // leader first. It is for advice that can't be followed without a quorum.
 func AfterElection(reasons []event.Reason) {
 	for i := range reasons {
-		reasons[i].WayOut = adviceParts["first:leader"]
+		reasons[i].WayOut = string(leaderFirst)
 	}
 }
 
-// Advice returns the templates of all advice, by the key of their row or part. Tests use it to
-// check that each one is followed in some test.
-func Advice() map[string]string {
-	all := map[string]string{}
-	for key, r := range rows {
-		if r.wayOut != "" {
-			all[key] = r.wayOut
-		}
-	}
-	for key, text := range adviceParts {
-		all[string(key)] = text
-	}
-	return all
+// IsConflict reports whether r means that nodes of one cluster name hold different histories.
+// Only an operator can end such a conflict.
+func IsConflict(r Reason) bool {
+	return slices.Contains([]string{event.CodeConflictAcceptedGenesis, event.CodeConflictTwoClusters,
+		event.CodeConflictSnapshotsDiffer, event.CodeConflictRestoredNode, event.CodeConflictReformedTwice}, r.Code)
+}
+
+// has reports whether one of the reasons has the given code.
+func has(reasons []Reason, code string) bool {
+	return slices.ContainsFunc(reasons, func(r Reason) bool { return r.Code == code })
 }

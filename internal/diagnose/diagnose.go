@@ -1,91 +1,84 @@
 // Package diagnose explains what a node or a cluster waits for, and what ends the wait.
 //
-// Each explanation is an [event.Reason]: a code, a text, and advice for the operator. [Why]
-// and [Survey] are pure functions from the [State] of a node to reasons. The message
-// templates of all reasons are in table_*.go, from which a test writes the tables of
-// docs/why.md.
+// Each explanation is an [event.Reason]: a code, a text, and advice for the operator. The files
+// table_*.go define a function for each message, so the compiler checks its name and its
+// arguments. A test writes the tables of docs/why.md from those files.
 //
-// The packages in internal/core already know why they wait. They call [Reason] with the
-// name of a template and the values for its placeholders.
+// The packages in internal/core already know why they wait, and call these functions. [Why]
+// and [Survey] derive further reasons from the [State] of a node.
 package diagnose
 
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Part is the name of a reusable phrase in table_parts.go. If a Part is passed to [Reason] as the
-// value of a placeholder, the phrase is inserted instead of its name.
-type Part string
+// Reason is short for [event.Reason].
+type Reason = event.Reason
 
-// Reason builds an explanation for operators from a message template in the table.
-//
-// The key argument selects the template. It is a reason code, with a suffix if the code has
-// several templates, as in "voter_stalled:now". The remaining arguments are name-value
-// pairs, as in log/slog. Each value replaces the placeholder {name} in the template. Pairs
-// without a placeholder are ignored.
-func Reason(key string, facts ...any) event.Reason {
-	code, _, _ := strings.Cut(key, ":")
-	r, ok := rows[key]
-	if !ok {
-		r = rows[code]
-	}
-	text, wayOut := cmp.Or(r.text, rows[code].text), cmp.Or(r.wayOut, rows[code].wayOut)
-	return event.Reason{Code: code, Text: fill(text, facts), WayOut: fill(wayOut, facts)}
-}
+// Advice is a step that an operator can take. It is part of a reason's way out.
+type Advice string
 
-// About fills in a message template like [Reason], and adds the ID and address of the node
-// that the message concerns.
-func About(id cluster.NodeID, addr, key string, facts ...any) event.Reason {
-	r := Reason(key, facts...)
+// About returns r with the ID and address of the node that r concerns.
+func About(id cluster.NodeID, addr string, r Reason) Reason {
 	r.Peer, r.Addr = id, addr
 	return r
 }
 
-// Refused explains why a request that concerns the member with the given ID is refused. It
-// fills in a message template like [Reason], and supplies the value for {ID}.
-func Refused(id cluster.NodeID, key string, facts ...any) *event.Reason {
-	r := About(id, "", key, append(facts, "ID", id)...)
-	return &r
-}
+// firstMessage holds the templates of the first message that was defined for each code.
+var firstMessage = map[string]Reason{}
 
-// Fix returns the name of the phrase that tells an operator how to fix a refused
-// connection. The phrase may contain the placeholder {name}, for the refused member's name.
-func Fix(code wire.RefusalCode) Part {
-	if fix := Part("fix:" + code); adviceParts[fix] != "" {
-		return fix
+// reason defines a message. It returns a function of type F that fills in the templates text
+// and wayOut. An empty template is taken from the first message with the same code.
+//
+// F has one parameter for each {placeholder}, with the same name, in the order in which the
+// placeholders first appear. TestParameters checks that.
+func reason[F any](code, text, wayOut string) F {
+	first, ok := firstMessage[code]
+	if !ok {
+		firstMessage[code] = Reason{Text: text, WayOut: wayOut}
 	}
-	return "fix"
+	return function[F](func(a *arguments) any {
+		return Reason{Code: code, Text: a.fill(cmp.Or(text, first.Text)), WayOut: a.fill(cmp.Or(wayOut, first.WayOut))}
+	})
 }
 
-// WayOut returns what an operator can do about a refused connection. name is the name of
-// the refused member.
-func WayOut(code wire.RefusalCode, name string) string {
-	return value("fix", []any{"fix", Fix(code), "name", name})
+// advice is like [reason], but the function returns an [Advice].
+func advice[F any](text string) F {
+	return function[F](func(a *arguments) any { return Advice(a.fill(text)) })
 }
 
-// fill replaces each {name} placeholder in text with its value. The second argument holds
-// alternating names and values. A value in a command, between backquotes, is quoted for the
-// shell if necessary.
-func fill(text string, facts []any) string {
-	before, rest, found := strings.Cut(text, "{")
-	if !found {
-		return text
-	}
+// function returns a function of type F that passes its arguments to body.
+func function[F any](body func(*arguments) any) F {
+	return reflect.MakeFunc(reflect.TypeFor[F](), func(in []reflect.Value) []reflect.Value {
+		return []reflect.Value{reflect.ValueOf(body(&arguments{values: in}))}
+	}).Interface().(F)
+}
+
+// arguments are the values for the placeholders of one message.
+type arguments struct {
+	values []reflect.Value
+	names  []string // the placeholders that have appeared so far; names[i] stands for values[i]
+}
+
+// fill replaces each placeholder in text with its value. A value in a command, between
+// backquotes, is quoted for the shell if necessary.
+func (a *arguments) fill(text string) string {
 	var b strings.Builder
 	backquotes := 0
+	before, rest, found := strings.Cut(text, "{")
 	for ; found; before, rest, found = strings.Cut(rest, "{") {
 		b.WriteString(before)
-		var name string
-		name, rest, _ = strings.Cut(rest, "}")
-		v := value(name, facts)
+		var placeholder string
+		placeholder, rest, _ = strings.Cut(rest, "}")
+		v := a.format(placeholder)
 		if backquotes += strings.Count(before, "`"); backquotes%2 == 1 {
 			v = ShellWord(v)
 		}
@@ -95,32 +88,25 @@ func fill(text string, facts []any) string {
 	return b.String()
 }
 
-// value returns the text for a template placeholder, looked up in a list of alternating
-// names and values. A placeholder for a number may add a noun after a colon: "voters:voter"
-// yields "1 voter" or "3 voters".
-func value(name string, facts []any) string {
-	name, noun, counted := strings.Cut(name, ":")
-	for i := 0; i+1 < len(facts); i += 2 {
-		if facts[i] != name {
-			continue
-		}
-		switch v := facts[i+1].(type) {
-		case string:
-			return v
-		case Part:
-			return fill(cmp.Or(parts[v], adviceParts[v]), facts)
-		case time.Duration:
-			return event.Span(v.Milliseconds())
-		case []string:
-			return List(v)
-		case int:
-			if counted {
-				return event.Count(v, noun)
-			}
-		}
-		return fmt.Sprint(facts[i+1])
+// format returns the text for a placeholder. A placeholder for a number may add a noun after a
+// colon: "voters:voter" yields "1 voter" or "3 voters".
+func (a *arguments) format(placeholder string) string {
+	name, noun, counted := strings.Cut(placeholder, ":")
+	if !slices.Contains(a.names, name) {
+		a.names = append(a.names, name)
 	}
-	return "{" + name + "}"
+	value := a.values[slices.Index(a.names, name)].Interface()
+	switch v := value.(type) {
+	case time.Duration:
+		return event.Span(v.Milliseconds())
+	case []string:
+		return List(v)
+	case int:
+		if counted {
+			return event.Count(v, noun)
+		}
+	}
+	return fmt.Sprint(value)
 }
 
 // List returns words as an enumeration, such as "a, b and c".

@@ -17,20 +17,18 @@ func whyStalled(s *State) (out []event.Reason) {
 	if s.DiskFull != nil {
 		return nil // see whyDisk
 	}
-	add := func(key string, since time.Duration) {
-		out = append(out, About(s.Status.Self.ID, "", key, "time", since))
-	}
+	add := func(r Reason) { out = append(out, About(s.Status.Self.ID, "", r)) }
 	switch {
 	case s.DiskStalled > 0 && len(s.Membership.Voters()) > 1:
-		add("disk_stalled:cluster", s.DiskStalled)
+		add(DiskStalledCluster(s.DiskStalled))
 	case s.DiskStalled > 0:
-		add("disk_stalled", s.DiskStalled)
+		add(DiskStalled(s.DiskStalled))
 	}
 	if s.ApplyStalled > 0 {
-		add("apply_stalled", s.ApplyStalled)
+		add(ApplyStalled(s.ApplyStalled))
 	}
 	if s.SnapshotTime >= slowSnapshot {
-		add("snapshot_slow", s.SnapshotTime)
+		add(SnapshotSlow(s.SnapshotTime))
 	}
 	return out
 }
@@ -40,12 +38,12 @@ func whyStalled(s *State) (out []event.Reason) {
 func whyDisk(s *State) (out []event.Reason) {
 	switch low := s.DiskLow; {
 	case s.DiskFull != nil:
-		out = append(out, Reason("disk_full", "error", s.DiskFull))
+		out = append(out, DiskFull(s.DiskFull))
 	case low != nil:
-		out = append(out, Reason("disk_low", "free", event.Bytes(low.Free), "total", event.Bytes(low.Total), "directory", low.Dir))
+		out = append(out, DiskLow(event.Bytes(low.Free), event.Bytes(low.Total), low.Dir))
 	}
 	if s.SnapshotErr != nil {
-		out = append(out, Reason("snapshot_failed", "error", s.SnapshotErr))
+		out = append(out, SnapshotFailed(s.SnapshotErr))
 	}
 	return out
 }
@@ -70,24 +68,28 @@ const failureExpiry = time.Minute
 // whyTransfers returns a reason for each transfer that is in progress or has failed lately.
 func whyTransfers(s *State) (out []event.Reason) {
 	for _, t := range s.Transfers {
-		key := "snapshot_sending"
-		switch {
-		case t.Age >= failureExpiry:
-			continue
-		case t.NoSpace:
-			key = "disk_full:snapshot"
-		case t.Err != nil && t.Incoming:
-			key = "snapshot_not_received"
-		case t.Err != nil:
-			key = "snapshot_not_sent"
-		case t.Incoming:
-			key = "snapshot_receiving"
-		case t.Limit > 0:
-			key = "snapshot_sending:limited"
+		if t.Age < failureExpiry {
+			out = append(out, About(t.Peer, "", t.reason(s.name(t.Peer))))
 		}
-		out = append(out, About(t.Peer, "", key, "name", s.name(t.Peer), "index", t.Index, "progress", t.progress(), "time", t.Age, "error", t.Err))
 	}
 	return out
+}
+
+// reason describes the transfer to or from the named member.
+func (t Transfer) reason(name string) Reason {
+	switch {
+	case t.NoSpace:
+		return DiskFullSnapshot(name, t.Age, t.Err)
+	case t.Err != nil && t.Incoming:
+		return SnapshotNotReceived(name, t.Age, t.Err)
+	case t.Err != nil:
+		return SnapshotNotSent(t.Index, name, t.Age, t.Err)
+	case t.Incoming:
+		return SnapshotReceiving(t.Index, name, t.progress())
+	case t.Limit > 0:
+		return SnapshotSendingLimited(name, t.Index, t.progress())
+	}
+	return SnapshotSending(name, t.Index, t.progress())
 }
 
 // progress describes the transferred bytes, the speed and the remaining time.

@@ -18,29 +18,29 @@ const stuckElection = 10_000
 
 // whyNoLeader returns the reasons why there is no leader, as far as this node knows.
 func whyNoLeader(s *State) []event.Reason {
-	twice := func(r event.Reason) bool { return r.Code == "conflict_reformed_twice" }
-	if len(s.Membership.Members) == 1 && slices.ContainsFunc(s.Core, twice) {
+	if len(s.Membership.Members) == 1 && has(s.Core, event.CodeConflictReformedTwice) {
 		return nil // this member holds no election, and that reason says why
 	}
 	self, known := s.Membership.Member(s.Status.Self.ID)
 	if !known || s.Status.Applied == 0 {
-		return []event.Reason{Reason("waiting_for_leader", "addr", s.Status.Self.PeerAddr)}
+		return []event.Reason{WaitingForLeader(s.Status.Self.PeerAddr)}
 	}
 	voters, up, refused, missing := countVoters(s)
-	need, e, key := voters/2+1, s.Reach.Election, "no_leader"
-	lost := lostVoters(s)
-	switch {
+	need, e := voters/2+1, s.Reach.Election
+	since, missingText := millis(e.Leaderless), strings.Join(missing, ", ")
+	var r Reason
+	switch lost := lostVoters(s); {
 	case up < need && voters-len(lost) < need:
-		key = "no_quorum_reachable:lost"
+		r = NoQuorumReachableLost(since, e.Term, up, voters, need, missingText, lost, s.Status.Cluster)
 	case up < need && refused == len(missing) && !slices.ContainsFunc(s.Peers, otherNodeThere):
-		key = "no_quorum_reachable:refused"
+		r = NoQuorumReachableRefused(since, e.Term, up, voters, need, missingText)
 	case up < need:
-		key = "no_quorum_reachable"
+		r = NoQuorumReachable(since, e.Term, up, voters, need, missingText, need-up, s.Status.Cluster)
 	case e.Leaderless > stuckElection:
-		key = "no_leader:stuck"
+		r = NoLeaderStuck(since, e.Term, up, voters, need)
+	default:
+		r = NoLeader(since, e.Term, up, voters, need)
 	}
-	r := Reason(key, "leaderless", millis(e.Leaderless), "term", e.Term, "reached", up, "voters", voters, "quorum", need,
-		"missing", strings.Join(missing, ", "), "more", need-up, "lost", lost, "cluster name", s.Status.Cluster)
 	r.Text += votesText(e, self.ID, s.name)
 	if up < need {
 		return []event.Reason{r}
@@ -203,7 +203,7 @@ func splitReason(votes map[cluster.NodeID]cluster.NodeID, term uint64, voters in
 	if len(parts) < 2 {
 		return nil
 	}
-	return []event.Reason{Reason("vote_split", "term", term, "quorum", voters/2+1, "counts", strings.Join(parts, ", "))}
+	return []event.Reason{VoteSplit(term, strings.Join(parts, ", "), voters/2+1)}
 }
 
 // whyLeaderNotHeard returns a reason for each member that has known no leader for some time,
@@ -225,8 +225,7 @@ func whyLeaderNotHeard(s *State, seen map[cluster.NodeID]*cluster.Reach) []event
 		if r == nil || r.Leader != 0 || r.Election.Leaderless < reportDelay {
 			continue
 		}
-		out = append(out, About(m.ID, m.PeerAddr, "leader_not_heard",
-			"leader", s.name(leader), "name", m.Name, "term", term, "time", millis(r.Election.Leaderless)))
+		out = append(out, About(m.ID, m.PeerAddr, LeaderNotHeard(s.name(leader), term, m.Name, millis(r.Election.Leaderless))))
 	}
 	return out
 }

@@ -37,66 +37,74 @@ const reportDelay = 3000
 func whyPeers(s *State) (out []event.Reason) {
 	byName := func(a, b Peer) int { return cmp.Compare(s.name(a.Peer), s.name(b.Peer)) }
 	for _, p := range slices.SortedStableFunc(slices.Values(s.Peers), byName) {
-		key := linkProblem(s, p)
-		if key == "" {
-			continue
+		if r := linkProblem(s, p); r.Code != "" {
+			out = append(out, About(p.Peer, p.Addr, r))
 		}
-		name, since := s.name(p.Peer), p.For
-		if p.Connected {
-			since = min(since, p.Silence())
-		}
-		facts := []any{"name", name, "node", name + " at " + p.Addr, "ID", p.Peer, "addr", p.Addr,
-			"own addr", s.Status.Self.PeerAddr, "time", millis(since), "error", p.Err}
-		if p.Refusal != nil {
-			facts = append(facts, "cause", p.Refusal.Reason, "fix the cause", Fix(p.Refusal.Code))
-		}
-		out = append(out, About(p.Peer, p.Addr, key, facts...))
 	}
 	return out
 }
 
-// linkProblem returns the name of the message template (see [Reason]) that explains why the
-// connection with p doesn't work, or "" if there is nothing to report.
-func linkProblem(s *State, p Peer) string {
+// linkProblem explains why the connection with p doesn't work. It returns the zero Reason if
+// there is nothing to report.
+func linkProblem(s *State, p Peer) Reason {
 	member, _ := s.Membership.Member(p.Peer)
 	replaced := func(m cluster.Member) bool { return m.Replaces == p.Peer }
+	name := s.name(p.Peer)
+	node := name + " at " + p.Addr
 	switch {
 	case p.Connected && !p.Hears() && p.For >= reportDelay && p.Silence() >= reportDelay:
-		return "one_way_link:silent"
+		return OneWayLinkSilent(node, millis(min(p.For, p.Silence())), name, s.Status.Self.PeerAddr)
 	case p.Connected, p.Refusal == nil && p.Err == "":
-		return ""
+		return Reason{}
 	case p.Refusal == nil && p.Hears() && p.For >= reportDelay:
-		return "one_way_link"
+		return OneWayLink(node, millis(p.For), p.Err, p.Addr, name)
 	case p.Refusal == nil:
-		return "peer_unreachable"
+		return PeerUnreachable(node, millis(p.For), p.Err)
 	case p.Refusal.Code.TLS():
-		return string(p.Refusal.Code)
+		return TLSFailure(p.Refusal.Code, node, p.Refusal.Reason)
 	case p.OwnRefusal && p.Refusal.Code == wire.RefusedRolledBack:
-		return "peer_rolled_back"
+		return PeerRolledBack(node, p.Refusal.Reason, Fix(p.Refusal.Code, name))
 	case p.Refusal.Code == wire.RefusedNotMe && slices.ContainsFunc(s.Membership.Members, replaced):
-		return "" // the member came back with a new disk, and the leader explains that
+		return Reason{} // the member came back with a new disk, and the leader explains that
 	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0 && !p.Refusal.Member.IsZero() && !lostData(s, p):
-		return "other_node_there:member"
+		return OtherNodeThereMember(name, p.Peer, p.Addr)
 	case p.Refusal.Code == wire.RefusedNotMe && s.Status.Leader == 0:
-		return "other_node_there:no_leader"
+		return OtherNodeThereNoLeader(name, p.Peer, p.Addr)
 	case p.Refusal.Code == wire.RefusedNotMe && member.Replaces != 0 && member.Replaces == p.Refusal.From.NodeID:
-		return "other_node_there:returned"
+		return OtherNodeThereReturned(name, p.Addr, p.Peer)
 	case p.Refusal.Code == wire.RefusedNotMe:
-		return "other_node_there"
+		return OtherNodeThere(name, p.Peer, p.Addr)
 	case p.Refusal.Code.Temporary() && p.For < reportDelay:
-		return "" // this should end soon without help
+		return Reason{} // this should end soon without help
 	case p.Refusal.Code == wire.RefusedMoving && p.OwnRefusal:
-		return "peer_moving"
+		return PeerMoving(node, p.Refusal.Reason)
 	case p.Refusal.Code == wire.RefusedMoving:
-		return "peer_moving:self"
+		return PeerMovingSelf(node, p.Refusal.Reason)
 	case p.Refusal.Code == wire.RefusedRepairing:
-		return "peer_damaged"
+		return PeerDamaged(node, name)
 	case p.Refusal.Code.Temporary():
-		return "peer_joining"
+		return PeerJoining(node, name)
 	case p.OwnRefusal:
-		return "peer_refused"
+		return PeerRefused(node, p.Refusal.Reason, Fix(p.Refusal.Code, name))
 	}
-	return "peer_refuses"
+	return PeerRefuses(node, p.Refusal.Reason, Fix(p.Refusal.Code, name))
+}
+
+// TLSFailure explains why the TLS handshake with a node has failed.
+func TLSFailure(code wire.RefusalCode, node, cause string) Reason {
+	switch code {
+	case wire.RefusedTLSExpired:
+		return TLSCertificateExpired(node, cause)
+	case wire.RefusedTLSNotYet:
+		return TLSNotYetValid(node, cause)
+	case wire.RefusedTLSAuthority:
+		return TLSUnknownAuthority(node, cause)
+	case wire.RefusedTLSExpected:
+		return TLSExpected(node, cause)
+	case wire.RefusedTLSFiles:
+		return TLSFiles(node, cause)
+	}
+	return TLSCertificateRefused(node, cause)
 }
 
 // whyRefused returns a reason for each node that this node has refused lately, unless another
@@ -109,16 +117,15 @@ func whyRefused(s *State) (out []event.Reason) {
 		switch {
 		case r.Code.TLS() && memberAddr: // whyPeers explains it
 		case r.Code.TLS():
-			out = append(out, About(0, r.Addr, string(r.Code), "node", r.Addr, "cause", r.Cause))
+			out = append(out, About(0, r.Addr, TLSFailure(r.Code, r.Addr, r.Cause)))
 		case isMember && (r.Code == wire.RefusedNotMe || dialRefused): // the peer or whyPeers explains it
 		case r.Code == wire.RefusedClusterID && slices.Contains(s.OtherClusters, r.Addr): // conflict_two_clusters explains it
 		default:
-			key, name := "peer_refused:tries", cmp.Or(r.Name, r.ID.String())
+			why, name := PeerRefusedTries, cmp.Or(r.Name, r.ID.String())
 			if r.Code == wire.RefusedRemoved {
-				key = "removed_knocks"
+				why = RemovedKnocks
 			}
-			out = append(out, About(r.ID, r.Addr, key, "node", name+" at "+r.Addr, "name", name, "cause", r.Cause,
-				"tries", r.Attempts, "time", r.Age, "fix the cause", Fix(r.Code)))
+			out = append(out, About(r.ID, r.Addr, why(name+" at "+r.Addr, r.Cause, r.Attempts, r.Age, Fix(r.Code, name))))
 		}
 	}
 	return out
@@ -135,7 +142,7 @@ func whyClocks(s *State) (out []event.Reason) {
 			way = " behind"
 		}
 		difference := p.ClockAhead.Abs().Round(100*time.Millisecond).String() + way
-		out = append(out, About(p.Peer, p.Addr, "clock_skew", "node", s.name(p.Peer)+" at "+p.Addr, "difference", difference))
+		out = append(out, About(p.Peer, p.Addr, ClockSkew(s.name(p.Peer)+" at "+p.Addr, difference)))
 	}
 	return out
 }

@@ -61,9 +61,9 @@ func whySources(s *State) (out []event.Reason) {
 	for _, x := range s.Sources {
 		switch {
 		case x.Err != nil:
-			out = append(out, Reason("discovery_failed", "source", x.Name, "error", x.Err))
+			out = append(out, DiscoveryFailed(x.Name, x.Err))
 		case !x.Found:
-			out = append(out, Reason("discovery_found_nothing", "source", x.Name))
+			out = append(out, DiscoveryFoundNothing(x.Name))
 		}
 	}
 	return out

@@ -2,7 +2,7 @@ package diagnose
 
 import (
 	"cmp"
-	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -27,6 +27,8 @@ func Survey(s *State, reports []event.Witness) []event.Reason {
 	}
 	return out
 }
+
+const unknownCause = "the cause is not known"
 
 // direction says whether the messages of one member arrive at another.
 type direction struct {
@@ -103,7 +105,8 @@ func whyLinks(s *State, seen map[cluster.NodeID]*cluster.Reach) []event.Reason {
 				out = append(out, whyUnreachable(gone, pairs))
 			}
 		case running[p.a.ID] && running[p.b.ID]:
-			out = append(out, whyBetween("link_down", p.a, p.b, min(p.toB.millis, p.toA.millis), cmp.Or(p.toB.err, p.toA.err)))
+			since, err := millis(min(p.toB.millis, p.toA.millis)), cmp.Or(p.toB.err, p.toA.err, unknownCause)
+			out = append(out, About(p.a.ID, p.a.PeerAddr, LinkDown(p.a.Name, p.b.Name, since, err, p.a.PeerAddr, p.b.PeerAddr)))
 		}
 	}
 	return out
@@ -148,15 +151,8 @@ func (p pair) whyOneWay() event.Reason {
 	if p.toB.works {
 		from, to, broken = p.b, p.a, p.toA
 	}
-	return whyBetween("one_way_link:members", from, to, broken.millis, broken.err)
-}
-
-// whyBetween explains a problem with the connection between two members. Its arguments are
-// the name of the message template, the two members, the age of the problem in
-// milliseconds, and the error text, if known.
-func whyBetween(key string, from, to cluster.Member, since int64, err string) event.Reason {
-	return About(from.ID, from.PeerAddr, key, "from", from.Name, "from addr", from.PeerAddr, "to", to.Name, "to addr", to.PeerAddr,
-		"time", millis(since), "error", cmp.Or(err, "the cause is not known"))
+	why := OneWayLinkMembers(to.Name, from.Name, millis(broken.millis), cmp.Or(broken.err, unknownCause), to.PeerAddr)
+	return About(from.ID, from.PeerAddr, why)
 }
 
 // whyUnreachable returns one reason that names all members that can't reach the given
@@ -177,6 +173,6 @@ func whyUnreachable(gone cluster.Member, pairs []pair) event.Reason {
 		since = max(since, w.millis)
 		err = cmp.Or(err, w.err)
 	}
-	return About(gone.ID, gone.PeerAddr, "peer_unreachable:all", "name", gone.Name, "node", fmt.Sprintf("%s at %s", gone.Name, gone.PeerAddr),
-		"others", Names(by), "time", millis(since), "error", cmp.Or(err, "the cause is not known"))
+	slices.Sort(by)
+	return About(gone.ID, gone.PeerAddr, PeerUnreachableAll(gone.Name+" at "+gone.PeerAddr, by, millis(since), cmp.Or(err, unknownCause)))
 }

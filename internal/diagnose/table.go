@@ -1,14 +1,6 @@
 package diagnose
 
-// row is the template of one message that `muster why` prints. Names in braces are
-// placeholders, which [Reason] fills in. An empty text or way out is taken from the row whose
-// key is the plain code.
-type row struct {
-	key    string // the code; a colon and a word are added if a code has several rows
-	text   string
-	wayOut string
-}
-
+// Texts that several reasons share.
 const (
 	transferSlow = "wait for the transfer; if it is too slow, check the network and the disks of both members"
 	askThatNode  = "wait; if it takes long, run `muster why` on {name}"
@@ -31,36 +23,3 @@ const (
 	reform = "stop all nodes, find the survivor with the most data with `muster recover inspect --data-dir DIR`, " +
 		forceNew + "; writes that the survivor lacks are lost"
 )
-
-// table holds the templates of all `muster why` messages, grouped by the sections of
-// docs/why.md.
-var table = []struct {
-	title string
-	rows  []row
-}{
-	{"Before there is a cluster", foundingRows},
-	{"Joining", joiningRows},
-	{"Members: who votes, who leaves", memberRows},
-	{"Planned changes", plannedRows},
-	{"Refused changes", refusedRows},
-	{"No leader, and connections between members", networkRows},
-	{"Restored nodes and different histories", restoreRows},
-	{"Alarms", alarmRows},
-	{"Requests that wait", requestRows},
-	{"Migration", migrationRows},
-	{"Refused connections", connectionRows},
-	{"Snapshots and the disk", diskRows},
-	{"Damaged files", damageRows},
-	{"The node has stopped", stoppedRows},
-}
-
-// rows indexes the message templates by row.key.
-var rows = func() map[string]row {
-	all := map[string]row{}
-	for _, section := range table {
-		for _, r := range section.rows {
-			all[r.key] = r
-		}
-	}
-	return all
-}()

@@ -1,20 +1,28 @@
 package diagnose
 
-// damageRows holds the reasons about damaged files.
-var damageRows = []row{
-	{"damage_repairing", "this node is repairing damage in its data directory: {error}",
-		"wait; the repair may need a leader"},
-	{"damage_needs_snapshot", "this node's data is damaged ({error}); it keeps its log, and waits for an intact " +
-		"snapshot from another member: {progress}",
-		"start a member that has intact data; if there is none, restore a backup with `muster restore`"},
-	{"damage_needs_quorum", "this node's data is damaged ({error}); it keeps its files until a quorum of the other " +
-		"members admits it under a new identity: {progress}",
-		"start the other members; if a majority is lost or damaged, stop the intact member with the most data, run " +
-			"`muster recover force-new --data-dir DIR --cluster {cluster name}` on it, and start it; this node then " +
-			"joins it, and writes that the intact member lacks are lost; if no member is intact, restore a backup " +
-			"with `muster restore`"},
-	{"peer_damaged", "{node} has damaged data, and takes no part until that is repaired",
-		"run `muster why` at {name}, which says what the repair needs"},
-	{"damage_repaired", "{repair}, {time} ago; the damage was: {error}",
-		"look for disk errors in the system's log; this notice ends after ten minutes"},
-}
+import (
+	"time"
+
+	"github.com/musterhq/muster/event"
+)
+
+// The reasons about damaged files.
+var (
+	DamageRepairing = reason[func(err string) Reason](event.CodeDamageRepairing,
+		"this node is repairing damage in its data directory: {error}", "wait; the repair may need a leader")
+	DamageNeedsSnapshot = reason[func(err, progress string) Reason](event.CodeDamageNeedsSnapshot,
+		"this node's data is damaged ({error}); it keeps its log, and waits for an intact snapshot from another member: {progress}",
+		"start a member that has intact data; if there is none, restore a backup with `muster restore`")
+	DamageNeedsQuorum = reason[func(err, progress, clusterName string) Reason](event.CodeDamageNeedsQuorum,
+		"this node's data is damaged ({error}); it keeps its files until a quorum of the other members admits it "+
+			"under a new identity: {progress}",
+		"start the other members; if a majority is lost or damaged, stop the intact member with the most data, run `muster "+
+			"recover force-new --data-dir DIR --cluster {cluster name}` on it, and start it; this node then joins it, and "+
+			"writes that the intact member lacks are lost; if no member is intact, restore a backup with `muster restore`")
+	PeerDamaged = reason[func(node, name string) Reason](event.CodePeerDamaged,
+		"{node} has damaged data, and takes no part until that is repaired",
+		"run `muster why` at {name}, which says what the repair needs")
+	DamageRepaired = reason[func(repair string, time time.Duration, err string) Reason](event.CodeDamageRepaired,
+		"{repair}, {time} ago; the damage was: {error}",
+		"look for disk errors in the system's log; this notice ends after ten minutes")
+)

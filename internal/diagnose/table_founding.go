@@ -1,102 +1,158 @@
 package diagnose
 
-// foundingRows holds the reasons for which a node has not founded a cluster yet.
-var foundingRows = []row{
-	{"seed_unreachable", "{node} has not responded for {time}: {error}",
-		"start that node, or repair the network to it; if the address is wrong, correct the seeds on every node"},
-	{"seed_unreachable:yet", "{node} has not responded yet: {error}", ""},
-	{"seed_refuses", "{node} refuses this node: {cause}", "{fix the cause}"},
-	{"seed_removed", "{node} was removed from a cluster and can't found another one with the same data directory",
-		"start that node with an empty data directory"},
-	{"seeds_differ", "{node} has the seeds {its seeds}, but this node has {seeds}",
-		"start every founder with the same seeds, in any order"},
-	{"seeds_differ:expect", "{node} was started with --expect {its expect}, but this node founds a cluster with its seeds {seeds}",
-		sameExpect},
-	{"seeds_differ:none", "{node} was started without seeds, with --single or to join, and can't found a cluster with this node", ""},
-	{"expect_differs", "{node} expects {its expect} founders, but this node expects {expect}", sameExpect},
-	{"expect_differs:seeds", "{node} founds a cluster with its seeds {its seeds}, but this node was started with --expect", ""},
-	{"cluster_name_differs", "{node} belongs to a cluster named \"{its cluster name}\", this node to \"{cluster name}\"",
-		"start both with the same --cluster, or remove the address from the seeds"},
-	{"cluster_name_differs:refused", "{node} belongs to a cluster with another name than \"{cluster name}\"", ""},
-	{"version_differs", "{node} speaks protocol {its protocols}, this node {protocols}",
-		"run releases of muster on both that have a protocol version in common"},
-	{"version_differs:refused", "{node} and this node have no protocol version in common", ""},
-	{"same_node_twice", "the addresses {other addr} and {addr} lead to the same node",
-		"list every founder once; if these are two nodes, one has a copy of the other's data directory, which must be emptied"},
-	{"same_name", "the nodes at {other addr} and {addr} have the same name",
-		"start one of them with another --name and an empty data directory"},
-	{"same_address", "the nodes at {other addr} and {addr} advertise the same peer address",
-		"start each with a --peer-advertise at which the others can reach it"},
-	{"not_a_seed", "this node is not one of the seeds {seeds}; it will join the cluster when they have founded it",
-		"wait for the seeds; to make this node a founder, add its address to the seeds of every node"},
-	{"one_seed", "the seeds are {seeds}, but founding a cluster with seeds needs at least two",
-		"list the addresses of all founders, or use --single to found a cluster of one node"},
-	{"waiting_for_coordinator", "all {count} seeds respond; {name} will found the cluster",
-		askThatNode},
-	{"waiting_for_coordinator:expect", "{founders} can reach each other; {name} will found the cluster", ""},
-	{"waiting_for_promises", "this node waits until {name} agrees to found the cluster",
-		askThatNode},
-	{"waiting_for_acceptance", "this node waits until {name} accepts the new cluster",
-		askThatNode},
-	{"founder_refuses", "{name} refuses to found a cluster with this node: {cause}",
-		"fix the cause that the refusal names; this node keeps asking"},
-	{"accepted_genesis_blocks", "an earlier attempt to found a cluster included {gone}, which no longer respond; that attempt may have succeeded",
-		"start them again with their data; {or give them up}"},
-	{"accepted_genesis_blocks:several", "there are conflicting attempts to found a cluster: {accepted} agreed to take part together with {gone}, which no longer respond; an operator has to decide which attempt to abandon",
-		"if they are gone for good, run `muster abandon-genesis --gone {gone names}` on each node that agreed to " +
-			"found a cluster with them; leave out the names that a node doesn't know"},
-	{"accepted_genesis_blocks:abandoned", "{accepted} agreed to found a cluster that an operator has abandoned on this node",
-		"start those nodes with empty data directories; they are in no cluster, so no data is lost"},
-	{"accepted_genesis_blocks:unreadable", "one of the founders has stored the founding of a cluster in a format that this version can't read",
-		"start all founders with the version of muster that wrote it"},
-	{"conflict_accepted_genesis", "{node} is in cluster {its cluster}, but this node has agreed to found cluster {accepted cluster} with {co-founders}; that cluster may exist too",
-		"start one of those nodes with its data; if they are gone for good, start this node with " + emptyAndJoin},
-	{"single_after_accept", "this node has agreed to found a cluster with {co-founders}, so it doesn't found another one alone",
-		"start it with its previous seeds; if the other founders are gone for good, start it with an empty data " +
-			"directory"},
-	{"conflict_two_clusters", "there are different clusters named \"{cluster name}\": {clusters}; this node joins neither",
-		"stop the wrong cluster, or restart this node without its addresses in the seeds"},
-	{"conflict_two_clusters:member", "two clusters are named \"{cluster name}\": this node is in {cluster}, and {members} in {other cluster}; two clusters can't be merged",
-		"keep the cluster that has the data: save a snapshot of the other one, stop all its nodes, and start " +
-			"each with " + emptyAndJoin +
-			"; or keep both, and restart their nodes without the addresses of the other cluster in the seeds and the " +
-			"discovery"},
-	{"cluster_silent", "{node} is in cluster {its cluster} but has not responded for {time}",
-		"start that node again, or repair the network to it; if its cluster is gone for good, restart this node"},
-	{"rolled_back", "a cluster has this node as a voter, but this data directory doesn't contain that cluster: it is an old copy",
-		startAsNew},
-	{"state_unreadable", "this node has stored the founding of a cluster in a format that this version can't read",
-		"start the version of muster that wrote this data directory"},
-	{"too_many_eligible", "{count} nodes want to found a cluster of {expect} ({nodes}); that could lead to two clusters, so they wait",
-		"stop nodes until fewer than {twice} are left, and start them again once the cluster is founded; or start all with --expect {majority} or more"},
-	{"too_few_eligible", "{count} of the {expect} founders are available: {nodes}",
-		"start more nodes with --expect {expect}, each with the address of at least one other node"},
-	{"waiting_for_first_answer", "this node has just met {node} and waits for that node's list of reachable nodes",
-		"wait a few seconds, then run `muster why` again"},
-	{"waiting_for_first_answer:none", "this node waits for the first response from {node}", ""},
-	{"not_mutually_visible", "founding needs {expect} nodes that can all reach each other, but connections are missing: {links}",
-		"repair the network between them; each must reach all the others at their peer addresses"},
-	{"others_found", "{founders} will found the cluster, and this node will join it",
-		"wait; if it takes long, run `muster why` on those nodes"},
-	{"waiting_for_holder", "{node} has agreed to found a cluster with other nodes, and this node waits for the result",
-		"run `muster why` on that node: it names the missing founders, and what to do if they are gone for good"},
-	{"co_founder_missing", "this node has agreed to found a cluster with {co-founders}, but {missing} doesn't respond",
-		"start it again with its data; {or give them up}"},
-	{"co_founder_missing:changed", "this node has agreed to found a cluster with {co-founders}, but {missing} can't found a cluster with it any more",
-		"start it again with its data, and with the same --expect, --cluster, token and TLS settings as this node"},
-	{"joins_only", "{node} was started with --single or to join a cluster, and doesn't found one with this node",
-		"start another node in its place, or start that one with --expect"},
-	{"pinned", "this node's pin file says that the node was in cluster {pin}, but its data directory doesn't contain that cluster; it waits for a member of that cluster, and founds or joins no other",
-		startPinned + "to give up cluster {pin} for good, delete {pin file} and restart this node"},
-	{"pin_names_another_cluster", "{node} is in cluster {its cluster}, but this node's pin file names another cluster",
-		"if this node should join that cluster, delete {pin file} and restart this node; otherwise stop the other node"},
-	{"seed_pinned", "the pin file of {node} says that it was in cluster {its pin}, but it has lost its data directory; it founds no other cluster",
-		startPinned +
-			"to give up that cluster, delete the pin file of every node that has one, and restart those nodes"},
-	{"abandoned_genesis_exists", "an operator has abandoned the founding of cluster {its cluster} on this node, but {node} is a member of that cluster, which has this node as a voter",
-		startAsNew},
-	{"discovery_failed", "the discovery source {source} fails: {error}",
-		"fix the error; the node retries the source by itself. You can also list addresses with --seeds"},
-	{"discovery_found_nothing", "the discovery source {source} has found no other node yet",
-		"start the other nodes, or correct the settings of --discover; this node keeps looking"},
-}
+import (
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// The reasons for which a node has not founded a cluster yet.
+var (
+	SeedUnreachable = reason[func(node string, time time.Duration, err string) Reason](event.CodeSeedUnreachable,
+		"{node} has not responded for {time}: {error}",
+		"start that node, or repair the network to it; if the address is wrong, correct the seeds on every node")
+	SeedUnreachableYet = reason[func(node, err string) Reason](event.CodeSeedUnreachable,
+		"{node} has not responded yet: {error}", "")
+	SeedRefuses = reason[func(node, cause string, fixTheCause Advice) Reason](event.CodeSeedRefuses,
+		"{node} refuses this node: {cause}", "{fix the cause}")
+	SeedRemoved = reason[func(node string) Reason](event.CodeSeedRemoved,
+		"{node} was removed from a cluster and can't found another one with the same data directory",
+		"start that node with an empty data directory")
+	SeedsDiffer = reason[func(node string, itsSeeds, seeds []string) Reason](event.CodeSeedsDiffer,
+		"{node} has the seeds {its seeds}, but this node has {seeds}", "start every founder with the same seeds, in any order")
+	SeedsDifferExpect = reason[func(node string, itsExpect int, seeds []string) Reason](event.CodeSeedsDiffer,
+		"{node} was started with --expect {its expect}, but this node founds a cluster with its seeds {seeds}", sameExpect)
+	SeedsDifferNone = reason[func(node string) Reason](event.CodeSeedsDiffer,
+		"{node} was started without seeds, with --single or to join, and can't found a cluster with this node", "")
+	ExpectDiffers = reason[func(node string, itsExpect, expect int) Reason](event.CodeExpectDiffers,
+		"{node} expects {its expect} founders, but this node expects {expect}", sameExpect)
+	ExpectDiffersSeeds = reason[func(node string, itsSeeds []string) Reason](event.CodeExpectDiffers,
+		"{node} founds a cluster with its seeds {its seeds}, but this node was started with --expect", "")
+	ClusterNameDiffers = reason[func(node, itsClusterName, clusterName string) Reason](event.CodeClusterNameDiffers,
+		"{node} belongs to a cluster named \"{its cluster name}\", this node to \"{cluster name}\"",
+		"start both with the same --cluster, or remove the address from the seeds")
+	ClusterNameDiffersRefused = reason[func(node, clusterName string) Reason](event.CodeClusterNameDiffers,
+		"{node} belongs to a cluster with another name than \"{cluster name}\"", "")
+	VersionDiffers = reason[func(node, itsProtocols, protocols string) Reason](event.CodeVersionDiffers,
+		"{node} speaks protocol {its protocols}, this node {protocols}",
+		"run releases of muster on both that have a protocol version in common")
+	VersionDiffersRefused = reason[func(node string) Reason](event.CodeVersionDiffers,
+		"{node} and this node have no protocol version in common", "")
+	SameNodeTwice = reason[func(otherAddr, addr string) Reason](event.CodeSameNodeTwice,
+		"the addresses {other addr} and {addr} lead to the same node",
+		"list every founder once; if these are two nodes, one has a copy of the other's data directory, which must be emptied")
+	SameName = reason[func(otherAddr, addr string) Reason](event.CodeSameName,
+		"the nodes at {other addr} and {addr} have the same name",
+		"start one of them with another --name and an empty data directory")
+	SameAddress = reason[func(otherAddr, addr string) Reason](event.CodeSameAddress,
+		"the nodes at {other addr} and {addr} advertise the same peer address",
+		"start each with a --peer-advertise at which the others can reach it")
+	NotASeed = reason[func(seeds []string) Reason](event.CodeNotASeed,
+		"this node is not one of the seeds {seeds}; it will join the cluster when they have founded it",
+		"wait for the seeds; to make this node a founder, add its address to the seeds of every node")
+	OneSeed = reason[func(seeds []string) Reason](event.CodeOneSeed,
+		"the seeds are {seeds}, but founding a cluster with seeds needs at least two",
+		"list the addresses of all founders, or use --single to found a cluster of one node")
+	WaitingForCoordinator = reason[func(count int, name string) Reason](event.CodeWaitingForCoordinator,
+		"all {count} seeds respond; {name} will found the cluster", askThatNode)
+	WaitingForCoordinatorExpect = reason[func(founders, name string) Reason](event.CodeWaitingForCoordinator,
+		"{founders} can reach each other; {name} will found the cluster", "")
+	WaitingForPromises = reason[func(name string) Reason](event.CodeWaitingForPromises,
+		"this node waits until {name} agrees to found the cluster", askThatNode)
+	WaitingForAcceptance = reason[func(name string) Reason](event.CodeWaitingForAcceptance,
+		"this node waits until {name} accepts the new cluster", askThatNode)
+	FounderRefuses = reason[func(name, cause string) Reason](event.CodeFounderRefuses,
+		"{name} refuses to found a cluster with this node: {cause}",
+		"fix the cause that the refusal names; this node keeps asking")
+	AcceptedGenesisBlocks = reason[func(gone []string, orGiveThemUp Advice) Reason](event.CodeAcceptedGenesisBlocks,
+		"an earlier attempt to found a cluster included {gone}, which no longer respond; that attempt may have succeeded",
+		"start them again with their data; {or give them up}")
+	AcceptedGenesisBlocksSeveral = reason[func(accepted, gone []string, goneNames string) Reason](event.CodeAcceptedGenesisBlocks,
+		"there are conflicting attempts to found a cluster: {accepted} agreed to take part together with {gone}, "+
+			"which no longer respond; an operator has to decide which attempt to abandon",
+		"if they are gone for good, run `muster abandon-genesis --gone {gone names}` on each node that agreed to "+
+			"found a cluster with them; leave out the names that a node doesn't know")
+	AcceptedGenesisBlocksAbandoned = reason[func(accepted []string) Reason](event.CodeAcceptedGenesisBlocks,
+		"{accepted} agreed to found a cluster that an operator has abandoned on this node",
+		"start those nodes with empty data directories; they are in no cluster, so no data is lost")
+	AcceptedGenesisBlocksUnreadable = reason[func() Reason](event.CodeAcceptedGenesisBlocks,
+		"one of the founders has stored the founding of a cluster in a format that this version can't read",
+		"start all founders with the version of muster that wrote it")
+	ConflictAcceptedGenesis = reason[func(node string, itsCluster, acceptedCluster cluster.ClusterID, coFounders string) Reason](
+		event.CodeConflictAcceptedGenesis,
+		"{node} is in cluster {its cluster}, but this node has agreed to found cluster {accepted cluster} with "+
+			"{co-founders}; that cluster may exist too",
+		"start one of those nodes with its data; if they are gone for good, start this node with "+emptyAndJoin)
+	SingleAfterAccept = reason[func(coFounders string) Reason](event.CodeSingleAfterAccept,
+		"this node has agreed to found a cluster with {co-founders}, so it doesn't found another one alone",
+		"start it with its previous seeds; if the other founders are gone for good, start it with an empty data directory")
+	ConflictTwoClusters = reason[func(clusterName, clusters string) Reason](event.CodeConflictTwoClusters,
+		"there are different clusters named \"{cluster name}\": {clusters}; this node joins neither",
+		"stop the wrong cluster, or restart this node without its addresses in the seeds")
+	ConflictTwoClustersMember = reason[func(clusterName string, cluster cluster.ClusterID, members []string,
+		otherCluster cluster.ClusterID) Reason](event.CodeConflictTwoClusters,
+		"two clusters are named \"{cluster name}\": this node is in {cluster}, and {members} in {other cluster}; "+
+			"two clusters can't be merged",
+		"keep the cluster that has the data: save a snapshot of the other one, stop all its nodes, and start "+
+			"each with "+emptyAndJoin+"; or keep both, and restart their nodes without the addresses of the "+
+			"other cluster in the seeds and the discovery")
+	ClusterSilent = reason[func(node string, itsCluster cluster.ClusterID, time time.Duration) Reason](event.CodeClusterSilent,
+		"{node} is in cluster {its cluster} but has not responded for {time}",
+		"start that node again, or repair the network to it; if its cluster is gone for good, restart this node")
+	RolledBack = reason[func() Reason](event.CodeRolledBack,
+		"a cluster has this node as a voter, but this data directory doesn't contain that cluster: it is an old copy", startAsNew)
+	StateUnreadable = reason[func() Reason](event.CodeStateUnreadable,
+		"this node has stored the founding of a cluster in a format that this version can't read",
+		"start the version of muster that wrote this data directory")
+	TooManyEligible = reason[func(count, expect int, nodes string, twice, majority int) Reason](event.CodeTooManyEligible,
+		"{count} nodes want to found a cluster of {expect} ({nodes}); that could lead to two clusters, so they wait",
+		"stop nodes until fewer than {twice} are left, and start them again once the cluster is founded; or "+
+			"start all with --expect {majority} or more")
+	TooFewEligible = reason[func(count, expect int, nodes string) Reason](event.CodeTooFewEligible,
+		"{count} of the {expect} founders are available: {nodes}",
+		"start more nodes with --expect {expect}, each with the address of at least one other node")
+	WaitingForFirstAnswer = reason[func(node string) Reason](event.CodeWaitingForFirstAnswer,
+		"this node has just met {node} and waits for that node's list of reachable nodes",
+		"wait a few seconds, then run `muster why` again")
+	WaitingForFirstAnswerNone = reason[func(node string) Reason](event.CodeWaitingForFirstAnswer,
+		"this node waits for the first response from {node}", "")
+	NotMutuallyVisible = reason[func(expect int, links string) Reason](event.CodeNotMutuallyVisible,
+		"founding needs {expect} nodes that can all reach each other, but connections are missing: {links}",
+		"repair the network between them; each must reach all the others at their peer addresses")
+	OthersFound = reason[func(founders string) Reason](event.CodeOthersFound,
+		"{founders} will found the cluster, and this node will join it",
+		"wait; if it takes long, run `muster why` on those nodes")
+	WaitingForHolder = reason[func(node string) Reason](event.CodeWaitingForHolder,
+		"{node} has agreed to found a cluster with other nodes, and this node waits for the result",
+		"run `muster why` on that node: it names the missing founders, and what to do if they are gone for good")
+	CoFounderMissing = reason[func(coFounders, missing string, orGiveThemUp Advice) Reason](event.CodeCoFounderMissing,
+		"this node has agreed to found a cluster with {co-founders}, but {missing} doesn't respond",
+		"start it again with its data; {or give them up}")
+	CoFounderMissingChanged = reason[func(coFounders, missing string) Reason](event.CodeCoFounderMissing,
+		"this node has agreed to found a cluster with {co-founders}, but {missing} can't found a cluster with it any more",
+		"start it again with its data, and with the same --expect, --cluster, token and TLS settings as this node")
+	JoinsOnly = reason[func(node string) Reason](event.CodeJoinsOnly,
+		"{node} was started with --single or to join a cluster, and doesn't found one with this node",
+		"start another node in its place, or start that one with --expect")
+	Pinned = reason[func(pin cluster.ClusterID, pinFile string) Reason](event.CodePinned,
+		"this node's pin file says that the node was in cluster {pin}, but its data directory doesn't contain "+
+			"that cluster; it waits for a member of that cluster, and founds or joins no other",
+		startPinned+"to give up cluster {pin} for good, delete {pin file} and restart this node")
+	PinNamesAnotherCluster = reason[func(node string, itsCluster cluster.ClusterID, pinFile string) Reason](
+		event.CodePinNamesAnotherCluster,
+		"{node} is in cluster {its cluster}, but this node's pin file names another cluster",
+		"if this node should join that cluster, delete {pin file} and restart this node; otherwise stop the other node")
+	SeedPinned = reason[func(node string, itsPin cluster.ClusterID) Reason](event.CodeSeedPinned,
+		"the pin file of {node} says that it was in cluster {its pin}, but it has lost its data directory; it founds no other cluster",
+		startPinned+"to give up that cluster, delete the pin file of every node that has one, and restart those nodes")
+	AbandonedGenesisExists = reason[func(itsCluster cluster.ClusterID, node string) Reason](event.CodeAbandonedGenesisExists,
+		"an operator has abandoned the founding of cluster {its cluster} on this node, but {node} is a member of "+
+			"that cluster, which has this node as a voter", startAsNew)
+	DiscoveryFailed = reason[func(source string, err error) Reason](event.CodeDiscoveryFailed,
+		"the discovery source {source} fails: {error}",
+		"fix the error; the node retries the source by itself. You can also list addresses with --seeds")
+	DiscoveryFoundNothing = reason[func(source string) Reason](event.CodeDiscoveryFoundNothing,
+		"the discovery source {source} has found no other node yet",
+		"start the other nodes, or correct the settings of --discover; this node keeps looking")
+)

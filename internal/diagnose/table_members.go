@@ -1,76 +1,131 @@
 package diagnose
 
-// memberRows holds the reasons for which the membership does not change.
-var memberRows = []row{
-	{"standby", "{member} is a learner on standby: a cluster of {members:member} needs {enough:voter}",
-		"keep it to replace a voter that leaves or fails; for more voters, add members or raise target-voters with `muster policy set`"},
-	{"announced_learner", "{member} stays a learner: it was announced as one, and nobody has promoted it yet",
-		"run `muster promote {name or ID}`"},
-	{"needs_member", "{member} stays a learner: two voters would survive no more failures than one", "add a third member"},
-	{"needs_pair", "{member} is ready to vote, but voters are added in pairs, so that their number stays odd, and no other learner is ready",
-		"add a member, or find out below why the other learners are not ready"},
-	{"next", "{member} is ready to vote, but other learners are promoted first", "wait; run `muster plan` to see the order of the changes"},
-	{"not_active", "{member} {does not respond}",
-		"{start it again}; if it runs, run `muster why` there; if it is gone for good, run `muster remove {name " +
-			"or ID}`"},
-	{"not_active:new", "{member} has not responded since it was added; it is removed after {expiry}", ""},
-	{"not_active:old", "{member} {does not respond}; it is removed after {remove after}", ""},
-	{"not_active:replaced", "{member} {does not respond}, and a node at {other addr} has taken its name",
-		"if its disk is gone, run `muster remove {ID}`; otherwise start it again"},
-	{"stopping", "{member} is about to stop", "start it again when it has stopped"},
-	{"not_stable", "{member} has responded for {active time}; it is promoted after {stability}",
-		"wait; if it stops responding again and again, check its network and its load"},
-	{"not_stable:slow", "{member} has a slow disk: a write took too long a moment ago", "repair or replace the disk of {name}"},
-	{"catching_up", "{member} is catching up: it lacks {behind} of {last} log entries",
-		"wait while it gets closer; otherwise give it a faster disk or network, or write less"},
-	{"receiving_snapshot", "{member} is receiving a snapshot", transferSlow},
-	{"would_lose_quorum", "{member} is not promoted: only {active} of {voters:voter} respond, and if it failed as a voter, the cluster would have no quorum",
-		"{start the missing voters}"},
-	{"would_lose_quorum:remove", "without {member}, only {active} of {voters:voter} would respond",
-		"start the members that are down, or remove those first"},
-	{"would_lose_quorum:stop", "without {member}, only {active} of {voters:voter} respond, and if its replacement failed, the cluster would have no quorum",
-		"start the voters that are down first"},
-	{"spread_would_lose_quorum", "{member} should vote, so that the votes are spread over the zones, but only {active} of {voters:voter} respond, and if it failed as a voter, the cluster would have no quorum",
-		"{start the missing voters}"},
-	{"replaces_living", "{member} is not promoted: another member with its name responds, {other ID}",
-		"remove the one that was started by mistake, with `muster remove {ID}` or `muster remove {other ID}`"},
-	{"replaces_living:silent", "{member} is not promoted: {other ID} has its name at another address, and may return before dead-after",
-		"if the disk of that member is gone, run `muster remove {other ID}`; otherwise start it again"},
-	{"name_conflict", "the node at {addr} can't join: its name belongs to {name} at {member addr}, which responds",
-		"stop the node at {addr}, or start it with another --name and an empty data directory"},
-	{"name_conflict:silent", "the node at {addr} can't join until {name} at {member addr}, whose name it has, has been silent for {dead after}",
-		"if {name} has lost its disk, wait; otherwise stop the node at {addr}, or start it with another --name and an empty data directory"},
-	{"name_conflict:never", "the node at {addr} can't join: its name belongs to {name} at {member addr}, which is silent, and dead-after is never",
-		"if {name} has lost its disk, run `muster remove {ID} --below-floor`; otherwise stop the node at {addr}, or start it with another --name and an empty data directory"},
-	{"voter_stuck", "{member} is a voter and responds, but has stored no log entry for {silent}; {a learner replaces it or not}",
-		"{start it again}"},
-	{"voter_silent", "{member} is a voter and {does not respond}; {a learner replaces it or not}", "{start it again}; {or remove it}"},
-	{"voter_stalled", "{member} is a voter and {does not respond}; {a learner replaces it or not}", "{start it again}; {or remove it}"},
-	{"voter_stalled:slow", "{member} is a voter and has a slow disk: a write took too long a moment ago",
-		"repair or replace the disk of {name}"},
-	{"voter_wiped", "{member} is a voter and has lost its disk; the new {name} ({other ID}) takes its place when it has caught up",
-		askThatNode},
-	{"no_standby", "{member} is a voter and {does not respond}; no learner is ready to take its place", "{start it again}; {or remove it}"},
-	{"no_standby:stop", "no learner is ready to take the place of {member}",
-		"add a member first; otherwise {name} remains a voter while it is stopped"},
-	{"kept_for_floor", "{member} is a voter although {target} are enough, because the policy keeps at least {min:voter}",
-		"to have fewer voters, run `muster policy set floor={target}`"},
-	{"zone_has_half", "{zone} has {count} of {voters:vote}: if it fails, the cluster has no quorum",
-		"add members in other zones; it takes three zones to survive the loss of any one"},
-	{"removal_waits", "{member} {does not respond} and is not removed yet: {why it is still needed}",
-		"{start it again}; if it is gone for good, run `muster remove {name or ID}`"},
-	{"leader_zone_waits", "{member} should lead, because {zone} is preferred, but it {is not ready}",
-		"make sure that {name} runs and keeps up; it then becomes the leader by itself"},
-	{"leader_zone_empty", "{member} leads from {zone}, because there is no voter in {preferred}",
-		"change leader-zones with `muster policy set`; or add a member there and, if it stays a learner, remove " +
-			"a voter to make room for it"},
-	{"change_pending", "another change of the membership is in progress", "try again when it is done"},
-	{"paused", "automatic changes of the membership are paused: {cause}", "run `muster resume`"},
-	{"held_by_pause", "{member} would become a voter, but changes are paused: {cause}", "run `muster resume`"},
-	{"held_by_pause:demote", "{member} would become a learner, but changes are paused: {cause}", ""},
-	{"held_by_pause:remove", "{member} would be removed, but changes are paused: {cause}", ""},
-	{"held_by_pause:lead", "{member} would become the leader, but changes are paused: {cause}", ""},
-	{"no_quorum", "only {active} of {voters:voter} respond: nothing can be decided", "{start the missing voters}"},
-	{"announced", "a {role} was announced at {addresses} ({ID}), and no node has joined from there",
-		"start it with that address as its --peer-advertise; or withdraw the announcement with `muster remove {ID}`"},
-}
+import (
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// The reasons for which the membership does not change.
+var (
+	Standby = reason[func(member string, members, enough int) Reason](event.CodeStandby,
+		"{member} is a learner on standby: a cluster of {members:member} needs {enough:voter}",
+		"keep it to replace a voter that leaves or fails; for more voters, add members or raise target-voters with `muster policy set`")
+	AnnouncedLearner = reason[func(member, nameOrID string) Reason](event.CodeAnnouncedLearner,
+		"{member} stays a learner: it was announced as one, and nobody has promoted it yet",
+		"run `muster promote {name or ID}`")
+	NeedsMember = reason[func(member string) Reason](event.CodeNeedsMember,
+		"{member} stays a learner: two voters would survive no more failures than one", "add a third member")
+	NeedsPair = reason[func(member string) Reason](event.CodeNeedsPair,
+		"{member} is ready to vote, but voters are added in pairs, so that their number stays odd, and no other learner is ready",
+		"add a member, or find out below why the other learners are not ready")
+	Next = reason[func(member string) Reason](event.CodeNext,
+		"{member} is ready to vote, but other learners are promoted first",
+		"wait; run `muster plan` to see the order of the changes")
+	NotActive = reason[func(member, doesNotRespond string, startItAgain Advice, nameOrID string) Reason](event.CodeNotActive,
+		"{member} {does not respond}",
+		"{start it again}; if it runs, run `muster why` there; if it is gone for good, run `muster remove {name or ID}`")
+	NotActiveNew = reason[func(member, expiry string, startItAgain Advice, nameOrID string) Reason](event.CodeNotActive,
+		"{member} has not responded since it was added; it is removed after {expiry}", "")
+	NotActiveOld = reason[func(member, doesNotRespond, removeAfter string, startItAgain Advice, nameOrID string) Reason](
+		event.CodeNotActive,
+		"{member} {does not respond}; it is removed after {remove after}", "")
+	NotActiveReplaced = reason[func(member, doesNotRespond, otherAddr string, id cluster.NodeID) Reason](event.CodeNotActive,
+		"{member} {does not respond}, and a node at {other addr} has taken its name",
+		"if its disk is gone, run `muster remove {ID}`; otherwise start it again")
+	Stopping = reason[func(member string) Reason](event.CodeStopping,
+		"{member} is about to stop", "start it again when it has stopped")
+	NotStable = reason[func(member, activeTime, stability string) Reason](event.CodeNotStable,
+		"{member} has responded for {active time}; it is promoted after {stability}",
+		"wait; if it stops responding again and again, check its network and its load")
+	NotStableSlow = reason[func(member, name string) Reason](event.CodeNotStable,
+		"{member} has a slow disk: a write took too long a moment ago", "repair or replace the disk of {name}")
+	CatchingUp = reason[func(member string, behind, last uint64) Reason](event.CodeCatchingUp,
+		"{member} is catching up: it lacks {behind} of {last} log entries",
+		"wait while it gets closer; otherwise give it a faster disk or network, or write less")
+	ReceivingSnapshot = reason[func(member string) Reason](event.CodeReceivingSnapshot,
+		"{member} is receiving a snapshot", transferSlow)
+	WouldLoseQuorum = reason[func(member string, active, voters int, startTheMissingVoters Advice) Reason](event.CodeWouldLoseQuorum,
+		"{member} is not promoted: only {active} of {voters:voter} respond, and if it failed as a voter, the "+
+			"cluster would have no quorum",
+		"{start the missing voters}")
+	WouldLoseQuorumRemove = reason[func(member string, active, voters int) Reason](event.CodeWouldLoseQuorum,
+		"without {member}, only {active} of {voters:voter} would respond",
+		"start the members that are down, or remove those first")
+	WouldLoseQuorumStop = reason[func(member string, active, voters int) Reason](event.CodeWouldLoseQuorum,
+		"without {member}, only {active} of {voters:voter} respond, and if its replacement failed, the cluster would have no quorum",
+		"start the voters that are down first")
+	SpreadWouldLoseQuorum = reason[func(member string, active, voters int, startTheMissingVoters Advice) Reason](
+		event.CodeSpreadWouldLoseQuorum,
+		"{member} should vote, so that the votes are spread over the zones, but only {active} of {voters:voter} "+
+			"respond, and if it failed as a voter, the cluster would have no quorum",
+		"{start the missing voters}")
+	ReplacesLiving = reason[func(member string, otherID, id cluster.NodeID) Reason](event.CodeReplacesLiving,
+		"{member} is not promoted: another member with its name responds, {other ID}",
+		"remove the one that was started by mistake, with `muster remove {ID}` or `muster remove {other ID}`")
+	ReplacesLivingSilent = reason[func(member string, otherID cluster.NodeID) Reason](event.CodeReplacesLiving,
+		"{member} is not promoted: {other ID} has its name at another address, and may return before dead-after",
+		"if the disk of that member is gone, run `muster remove {other ID}`; otherwise start it again")
+	NameConflict = reason[func(addr, name, memberAddr string) Reason](event.CodeNameConflict,
+		"the node at {addr} can't join: its name belongs to {name} at {member addr}, which responds",
+		"stop the node at {addr}, or start it with another --name and an empty data directory")
+	NameConflictSilent = reason[func(addr, name, memberAddr, deadAfter string) Reason](event.CodeNameConflict,
+		"the node at {addr} can't join until {name} at {member addr}, whose name it has, has been silent for {dead after}",
+		"if {name} has lost its disk, wait; otherwise stop the node at {addr}, or start it with another --name "+
+			"and an empty data directory")
+	NameConflictNever = reason[func(addr, name, memberAddr string, id cluster.NodeID) Reason](event.CodeNameConflict,
+		"the node at {addr} can't join: its name belongs to {name} at {member addr}, which is silent, and dead-after is never",
+		"if {name} has lost its disk, run `muster remove {ID} --below-floor`; otherwise stop the node at {addr}, "+
+			"or start it with another --name and an empty data directory")
+	VoterStuck = reason[func(member, silent, aLearnerReplacesItOrNot string, startItAgain Advice) Reason](event.CodeVoterStuck,
+		"{member} is a voter and responds, but has stored no log entry for {silent}; {a learner replaces it or not}",
+		"{start it again}")
+	VoterSilent = reason[func(member, doesNotRespond, aLearnerReplacesItOrNot string, startItAgain, orRemoveIt Advice) Reason](
+		event.CodeVoterSilent,
+		"{member} is a voter and {does not respond}; {a learner replaces it or not}", "{start it again}; {or remove it}")
+	VoterStalled = reason[func(member, doesNotRespond, aLearnerReplacesItOrNot string, startItAgain, orRemoveIt Advice) Reason](
+		event.CodeVoterStalled,
+		"{member} is a voter and {does not respond}; {a learner replaces it or not}", "{start it again}; {or remove it}")
+	VoterStalledSlow = reason[func(member, name string) Reason](event.CodeVoterStalled,
+		"{member} is a voter and has a slow disk: a write took too long a moment ago", "repair or replace the disk of {name}")
+	VoterWiped = reason[func(member, name string, otherID cluster.NodeID) Reason](event.CodeVoterWiped,
+		"{member} is a voter and has lost its disk; the new {name} ({other ID}) takes its place when it has caught up", askThatNode)
+	NoStandby = reason[func(member, doesNotRespond string, startItAgain, orRemoveIt Advice) Reason](event.CodeNoStandby,
+		"{member} is a voter and {does not respond}; no learner is ready to take its place", "{start it again}; {or remove it}")
+	NoStandbyStop = reason[func(member, name string) Reason](event.CodeNoStandby,
+		"no learner is ready to take the place of {member}",
+		"add a member first; otherwise {name} remains a voter while it is stopped")
+	KeptForFloor = reason[func(member string, target, min int) Reason](event.CodeKeptForFloor,
+		"{member} is a voter although {target} are enough, because the policy keeps at least {min:voter}",
+		"to have fewer voters, run `muster policy set floor={target}`")
+	ZoneHasHalf = reason[func(zone string, count, voters int) Reason](event.CodeZoneHasHalf,
+		"{zone} has {count} of {voters:vote}: if it fails, the cluster has no quorum",
+		"add members in other zones; it takes three zones to survive the loss of any one")
+	RemovalWaits = reason[func(member, doesNotRespond, whyItIsStillNeeded string, startItAgain Advice, nameOrID string) Reason](
+		event.CodeRemovalWaits,
+		"{member} {does not respond} and is not removed yet: {why it is still needed}",
+		"{start it again}; if it is gone for good, run `muster remove {name or ID}`")
+	LeaderZoneWaits = reason[func(member, zone, isNotReady, name string) Reason](event.CodeLeaderZoneWaits,
+		"{member} should lead, because {zone} is preferred, but it {is not ready}",
+		"make sure that {name} runs and keeps up; it then becomes the leader by itself")
+	LeaderZoneEmpty = reason[func(member, zone, preferred string) Reason](event.CodeLeaderZoneEmpty,
+		"{member} leads from {zone}, because there is no voter in {preferred}",
+		"change leader-zones with `muster policy set`; or add a member there and, if it stays a learner, remove "+
+			"a voter to make room for it")
+	ChangePending = reason[func() Reason](event.CodeChangePending,
+		"another change of the membership is in progress", "try again when it is done")
+	Paused = reason[func(cause string) Reason](event.CodePaused,
+		"automatic changes of the membership are paused: {cause}", "run `muster resume`")
+	HeldByPause = reason[func(member, cause string) Reason](event.CodeHeldByPause,
+		"{member} would become a voter, but changes are paused: {cause}", "run `muster resume`")
+	HeldByPauseDemote = reason[func(member, cause string) Reason](event.CodeHeldByPause,
+		"{member} would become a learner, but changes are paused: {cause}", "")
+	HeldByPauseRemove = reason[func(member, cause string) Reason](event.CodeHeldByPause,
+		"{member} would be removed, but changes are paused: {cause}", "")
+	HeldByPauseLead = reason[func(member, cause string) Reason](event.CodeHeldByPause,
+		"{member} would become the leader, but changes are paused: {cause}", "")
+	NoQuorum = reason[func(active, voters int, startTheMissingVoters Advice) Reason](event.CodeNoQuorum,
+		"only {active} of {voters:voter} respond: nothing can be decided", "{start the missing voters}")
+	Announced = reason[func(role, addresses string, id cluster.NodeID) Reason](event.CodeAnnounced,
+		"a {role} was announced at {addresses} ({ID}), and no node has joined from there",
+		"start it with that address as its --peer-advertise; or withdraw the announcement with `muster remove {ID}`")
+)

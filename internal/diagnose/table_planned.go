@@ -1,20 +1,39 @@
 package diagnose
 
-// plannedRows holds the reasons for the changes that `muster plan` lists.
-var plannedRows = []row{
-	{"promoting", "{member} becomes a voter: the cluster has {voters} of {target:voter}", ""},
-	{"demoting", "{member} becomes a learner: there are {voters:voter}, and {target} are enough", ""},
-	{"demoting_dead", "{member} becomes a learner: it {does not respond}, and the quorum is easier to reach without it", ""},
-	{"replacing_dead", "{member} becomes a voter in place of {other}", ""},
-	{"replacing_dead:out", "{member} becomes a learner: it {does not respond}, and {other} takes its place", ""},
-	{"swapping_wiped", "{member} becomes a voter in place of {other}, whose disk is gone", ""},
-	{"swapping_wiped:out", "{member} becomes a learner: {other} takes its place", ""},
-	{"spreading_zones", "{member} becomes a voter in place of {other}: {crowded zone} has {count} of {voters:vote}", ""},
-	{"spreading_zones:out", "{member} becomes a learner: {crowded zone} has {count} of {voters:vote}, and {other} takes its place", ""},
-	{"learner_expired", "{member} is removed: it has not responded since it was added {silent} ago", ""},
-	{"removing_dead", "{member} is removed: it {does not respond}, and is not needed", ""},
-	{"removing_wiped", "{member} is removed: its disk is gone, and {other ID} has taken its name", ""},
-	{"leader_zone", "{member} becomes the leader: {zone} is preferred to {leader zone}", ""},
-	{"asked_for", "{member} is removed, as --if assumes", ""},
-	{"asked_for:lead", "{member} becomes the leader in place of {other}, which is to be removed", ""},
-}
+import (
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// The reasons for the changes that `muster plan` lists.
+var (
+	Promoting = reason[func(member string, voters, target int) Reason](event.CodePromoting,
+		"{member} becomes a voter: the cluster has {voters} of {target:voter}", "")
+	Demoting = reason[func(member string, voters, target int) Reason](event.CodeDemoting,
+		"{member} becomes a learner: there are {voters:voter}, and {target} are enough", "")
+	DemotingDead = reason[func(member, doesNotRespond string) Reason](event.CodeDemotingDead,
+		"{member} becomes a learner: it {does not respond}, and the quorum is easier to reach without it", "")
+	ReplacingDead = reason[func(member, other string) Reason](event.CodeReplacingDead,
+		"{member} becomes a voter in place of {other}", "")
+	ReplacingDeadOut = reason[func(member, doesNotRespond, other string) Reason](event.CodeReplacingDead,
+		"{member} becomes a learner: it {does not respond}, and {other} takes its place", "")
+	SwappingWiped = reason[func(member, other string) Reason](event.CodeSwappingWiped,
+		"{member} becomes a voter in place of {other}, whose disk is gone", "")
+	SwappingWipedOut = reason[func(member, other string) Reason](event.CodeSwappingWiped,
+		"{member} becomes a learner: {other} takes its place", "")
+	SpreadingZones = reason[func(member, other, crowdedZone string, count, voters int) Reason](event.CodeSpreadingZones,
+		"{member} becomes a voter in place of {other}: {crowded zone} has {count} of {voters:vote}", "")
+	SpreadingZonesOut = reason[func(member, crowdedZone string, count, voters int, other string) Reason](event.CodeSpreadingZones,
+		"{member} becomes a learner: {crowded zone} has {count} of {voters:vote}, and {other} takes its place", "")
+	LearnerExpired = reason[func(member, silent string) Reason](event.CodeLearnerExpired,
+		"{member} is removed: it has not responded since it was added {silent} ago", "")
+	RemovingDead = reason[func(member, doesNotRespond string) Reason](event.CodeRemovingDead,
+		"{member} is removed: it {does not respond}, and is not needed", "")
+	RemovingWiped = reason[func(member string, otherID cluster.NodeID) Reason](event.CodeRemovingWiped,
+		"{member} is removed: its disk is gone, and {other ID} has taken its name", "")
+	LeaderZone = reason[func(member, zone, leaderZone string) Reason](event.CodeLeaderZone,
+		"{member} becomes the leader: {zone} is preferred to {leader zone}", "")
+	AskedFor     = reason[func(member string) Reason](event.CodeAskedFor, "{member} is removed, as --if assumes", "")
+	AskedForLead = reason[func(member, other string) Reason](event.CodeAskedFor,
+		"{member} becomes the leader in place of {other}, which is to be removed", "")
+)

@@ -1,23 +1,37 @@
 package diagnose
 
-// refusedRows holds the reasons for which a change of the membership is refused.
-var refusedRows = []row{
-	{"unknown_member", "{ID} is not a member of this cluster", "run `muster members` to see the IDs"},
-	{"already_removed", "member {ID} was removed already", "run `muster members` to see the current members"},
-	{"last_voter", "{member} is the only voter, and no other member is ready to take its place",
-		"start a learner and wait until it has caught up, or stop the cluster instead"},
-	{"last_voter:second", "without {member}, one voter would be left, because no learner is ready to take its place yet",
-		"wait until a learner has caught up, or remove the learners first"},
-	{"below_floor", "without {member}, {left} of {voters:voter} would be left, and the policy keeps at least {min}",
-		"add a member and wait until it has caught up, lower the minimum with `muster policy set floor={left}`, or use --below-floor"},
-	{"not_voter", "{member} is not a voter, so it has no vote to hand over", "stop the member; it needs no replacement"},
-	{"not_learner", "{member} is a voter already", "run `muster members` to see the learners"},
-	{"not_learner:wanted", "{member} becomes a voter as soon as the policy needs one more",
-		"run `muster why` to see what it waits for"},
-	{"not_there", "the member that was announced at {addresses} has not joined yet", "start a node with that peer address"},
-	{"is_leader", "{member} is the leader", "transfer leadership first"},
-	{"not_leader", "this member is not the leader", "ask the leader"},
-	{"no_candidate", "no other voter responds",
-		"start the voters that are down; if there are none, add members until there are three"},
-	{"no_candidate:named", "{ID} is not a voter that responds", "name a voter that responds"},
-}
+import (
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// The reasons for which a change of the membership is refused.
+var (
+	UnknownMember = reason[func(id cluster.NodeID) Reason](event.CodeUnknownMember,
+		"{ID} is not a member of this cluster", "run `muster members` to see the IDs")
+	AlreadyRemoved = reason[func(id cluster.NodeID) Reason](event.CodeAlreadyRemoved,
+		"member {ID} was removed already", "run `muster members` to see the current members")
+	LastVoter = reason[func(member string) Reason](event.CodeLastVoter,
+		"{member} is the only voter, and no other member is ready to take its place",
+		"start a learner and wait until it has caught up, or stop the cluster instead")
+	LastVoterSecond = reason[func(member string) Reason](event.CodeLastVoter,
+		"without {member}, one voter would be left, because no learner is ready to take its place yet",
+		"wait until a learner has caught up, or remove the learners first")
+	BelowFloor = reason[func(member string, left, voters, min int) Reason](event.CodeBelowFloor,
+		"without {member}, {left} of {voters:voter} would be left, and the policy keeps at least {min}",
+		"add a member and wait until it has caught up, lower the minimum with `muster policy set floor={left}`, or use --below-floor")
+	NotVoter = reason[func(member string) Reason](event.CodeNotVoter,
+		"{member} is not a voter, so it has no vote to hand over", "stop the member; it needs no replacement")
+	NotLearner = reason[func(member string) Reason](event.CodeNotLearner,
+		"{member} is a voter already", "run `muster members` to see the learners")
+	NotLearnerWanted = reason[func(member string) Reason](event.CodeNotLearner,
+		"{member} becomes a voter as soon as the policy needs one more", "run `muster why` to see what it waits for")
+	NotThere = reason[func(addresses string) Reason](event.CodeNotThere,
+		"the member that was announced at {addresses} has not joined yet", "start a node with that peer address")
+	IsLeader    = reason[func(member string) Reason](event.CodeIsLeader, "{member} is the leader", "transfer leadership first")
+	NotLeader   = reason[func() Reason](event.CodeNotLeader, "this member is not the leader", "ask the leader")
+	NoCandidate = reason[func() Reason](event.CodeNoCandidate,
+		"no other voter responds", "start the voters that are down; if there are none, add members until there are three")
+	NoCandidateNamed = reason[func(id cluster.NodeID) Reason](event.CodeNoCandidate,
+		"{ID} is not a voter that responds", "name a voter that responds")
+)

@@ -1,11 +1,19 @@
 package diagnose
 
-// requestRows holds the reasons about requests of clients that wait for their turn.
-var requestRows = []row{
-	{"responses_waiting", "memory for responses is short ({used} of {limit} in use), which has delayed {count:request} by up to {time}; " +
-		"small requests are not delayed",
-		"this member's log names the client that needs the most: stop it, or make it read in pages; or restart " +
-			"this member with more memory and a larger --response-memory-bytes"},
-	{"passwords_waiting", "passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
-		"wait; if it happens often, make the clients keep their tokens, or give this member more processors"},
-}
+import (
+	"time"
+
+	"github.com/musterhq/muster/event"
+)
+
+// The reasons about requests of clients that wait for their turn.
+var (
+	ResponsesWaiting = reason[func(used, limit string, count int, time time.Duration) Reason](event.CodeResponsesWaiting,
+		"memory for responses is short ({used} of {limit} in use), which has delayed {count:request} by up to "+
+			"{time}; small requests are not delayed",
+		"this member's log names the client that needs the most: stop it, or make it read in pages; or restart "+
+			"this member with more memory and a larger --response-memory-bytes")
+	PasswordsWaiting = reason[func(count int, time time.Duration) Reason](event.CodePasswordsWaiting,
+		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
+		"wait; if it happens often, make the clients keep their tokens, or give this member more processors")
+)

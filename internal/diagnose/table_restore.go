@@ -1,56 +1,46 @@
 package diagnose
 
 import (
-	"strings"
-
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 )
 
-var restoreRows = []row{
-	{"restore_waits_for_seed",
-		"this node was restored from a snapshot, and has to know what each seed holds before it serves; " +
-			"{node} does not respond: {error}",
-		"start that node, restored from the same file or with an empty data directory; if it is gone for good, " +
-			"start the restored nodes with --seeds that omit it"},
-	{"waiting_for_restored_node",
-		"{node} was restored from a snapshot; this node will join the cluster that the restored nodes found",
-		askThatNode},
-	{"restored_node_missing",
+// The reasons about restored nodes and different histories.
+var (
+	RestoreWaitsForSeed = reason[func(node, err string) Reason](event.CodeRestoreWaitsForSeed,
+		"this node was restored from a snapshot, and has to know what each seed holds before it serves; {node} does not respond: {error}",
+		"start that node, restored from the same file or with an empty data directory; if it is gone for good, "+
+			"start the restored nodes with --seeds that omit it")
+	WaitingForRestoredNode = reason[func(node, name string) Reason](event.CodeWaitingForRestoredNode,
+		"{node} was restored from a snapshot; this node will join the cluster that the restored nodes found", askThatNode)
+	RestoredNodeMissing = reason[func(node string) Reason](event.CodeRestoredNodeMissing,
 		"{node} was restored from a snapshot and no longer responds; it may have founded a cluster",
-		"start it again, or start a node with an empty data directory at its address; if neither is possible, " +
-			"stop all nodes, delete their data directories, and restore again"},
-	{"conflict_snapshots_differ",
-		"{node} was restored from a different snapshot than this node, with different options, or by an earlier " +
+		"start it again, or start a node with an empty data directory at its address; if neither is possible, "+
+			"stop all nodes, delete their data directories, and restore again")
+	ConflictSnapshotsDiffer = reason[func(node, itsBackup, backup string) Reason](event.CodeConflictSnapshotsDiffer,
+		"{node} was restored from a different snapshot than this node, with different options, or by an earlier "+
 			"release ({its backup} there, {backup} here); neither serves",
-		"stop the node that has the wrong data and delete its data directory; then start it empty, or restore " +
-			"the same file with the same options first"},
-	{"conflict_restored_node",
-		"this node was restored from a snapshot, but {node} is in cluster {its cluster}, which was not founded " +
+		"stop the node that has the wrong data and delete its data directory; then start it empty, or restore "+
+			"the same file with the same options first")
+	ConflictRestoredNode = reason[func(node string, itsCluster cluster.ClusterID) Reason](event.CodeConflictRestoredNode,
+		"this node was restored from a snapshot, but {node} is in cluster {its cluster}, which was not founded "+
 			"from that snapshot; this node does not serve",
-		"to go back to the snapshot, stop all members of that cluster, and start them restored from the same file " +
-			"or with empty data directories; to keep that cluster, start this node with " + emptyAndJoin},
-	{"restore_blocked",
+		"to go back to the snapshot, stop all members of that cluster, and start them restored from the same "+
+			"file or with empty data directories; to keep that cluster, start this node with "+emptyAndJoin)
+	RestoreBlocked = reason[func(node string) Reason](event.CodeRestoreBlocked,
 		"this node was restored from a snapshot, but {node} has already agreed to found an empty cluster",
-		"start that node with an empty data directory"},
-	{"conflict_reformed_twice",
+		"start that node with an empty data directory")
+	ConflictReformedTwice = reason[func(node string) Reason](event.CodeConflictReformedTwice,
 		"the cluster was re-formed around two different members: {node} is in the other of the two clusters",
-		"keep one of the two: start each member of the other with " + emptyAndJoin +
-			"; what was acknowledged there is lost"},
-	{"conflict_reformed_twice:waits",
-		"the cluster was re-formed around two different members: {node} is in the other of the two clusters, " +
-			"so this node does not serve",
-		"keep one of the two nodes, and start the other with " + emptyAndJoin +
-			"; if {node} is gone for good, restart this node"},
-	{"data_differs",
+		"keep one of the two: start each member of the other with "+emptyAndJoin+"; what was acknowledged there is lost")
+	ConflictReformedTwiceWaits = reason[func(node string) Reason](event.CodeConflictReformedTwice,
+		"the cluster was re-formed around two different members: {node} is in the other of the two clusters, so this node does not serve",
+		"keep one of the two nodes, and start the other with "+emptyAndJoin+"; if {node} is gone for good, restart this node")
+	DataDiffers = reason[func(member string) Reason](event.CodeDataDiffers,
 		"the data of {member} differs from that of the other members, so its clients may read wrong values",
-		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop " +
-			"{member}, and start it under the same name with " + emptyAndJoin},
-	{"data_differs:unknown",
+		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop "+
+			"{member}, and start it under the same name with "+emptyAndJoin)
+	DataDiffersUnknown = reason[func(members []string, clusterName string) Reason](event.CodeDataDiffers,
 		"the data of {members} is not the same, and no majority shows which is right",
-		"start the members that are down. If all run, compare their keys, stop them, choose the one whose data " +
-			"you keep, " + forceNew},
-}
-
-// IsConflict reports whether r means that nodes of one cluster name hold different histories.
-// Only an operator can end such a conflict.
-func IsConflict(r event.Reason) bool { return strings.HasPrefix(r.Code, "conflict_") }
+		"start the members that are down. If all run, compare their keys, stop them, choose the one whose data you keep, "+forceNew)
+)

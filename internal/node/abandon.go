@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -33,9 +34,9 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 			return nil
 		case !errors.As(err, &no):
 			return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
-		case no.Code == "stopped":
+		case no.Code == event.CodeStopped:
 			return ErrStopped
-		case no.Code != "being_asked":
+		case no.Code != wire.CodeBeingAsked:
 			return fmt.Errorf("%w: %s", ErrRefused, no.Reason)
 		}
 		select {

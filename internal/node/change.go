@@ -25,7 +25,7 @@ func (n *Node) changeOnce(ctx context.Context, c wire.Change) wire.ChangeReply {
 func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeReply))) wire.ChangeReply {
 	answer := make(chan wire.ChangeReply, 1)
 	if !n.call(func() { ask(func(r wire.ChangeReply) { answer <- r }) }) {
-		return wire.ChangeReply{Status: wire.ChangePending, Code: "stopped", Reason: "the node has stopped"}
+		return wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeStopped, Reason: "the node has stopped"}
 	}
 	out := wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"}
 	select {
@@ -33,7 +33,7 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 		return r
 	case <-ctx.Done():
 	case <-n.ctx.Done():
-		out.Code, out.Reason = "stopped", "the node has stopped"
+		out.Code, out.Reason = event.CodeStopped, "the node has stopped"
 	}
 	select {
 	case r := <-answer: // the reply arrived at the same time
@@ -100,7 +100,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	if _, ok := edits["join"]; ok {
 		// Invalid settings must not make the cluster require the feature.
 		if _, err := n.live.view.Load().Membership.Policy.Edited(edits); err != nil {
-			return &RefusedError{Code: "invalid", Reason: err.Error()}
+			return &RefusedError{Code: event.CodeInvalid, Reason: err.Error()}
 		}
 		if err := n.Require(ctx, wire.FeatureJoinPolicy); err != nil {
 			return err

@@ -84,7 +84,7 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	case r := <-answer: // the response arrived at the same time
 		return r
 	default:
-		return wire.Response{Nack: &wire.Nack{Code: "stopped", Reason: "the node is stopping"}}
+		return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
 	}
 }
 

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -152,7 +153,7 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 		// Earlier releases send a snapshot only to a member that lacks entries. If only they
 		// respond, this node has to become a new member.
 		if unable == 0 || unable < len(members) {
-			r.report("damage_needs_snapshot", notes...)
+			r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), progress(notes)))
 			return false, nil
 		}
 	}
@@ -163,25 +164,22 @@ func (r *remote) round(ctx context.Context) (done bool, err error) {
 			id := datadir.Identity{Incarnation: s.Self.Incarnation, Name: s.Self.Name, Epoch: s.Epoch, Boots: s.Boots}
 			return true, r.disk.replaceIdentity(id, joined)
 		}
-		if joined != nil && joined.Code == "not_approved" {
-			r.cfg.Report(diagnose.Reason("not_approved:self", "cluster", r.clusterID, "cause", joined.Reason))
+		if joined != nil && joined.Code == event.CodeNotApproved {
+			r.cfg.Report(diagnose.NotApprovedSelf(r.clusterID, joined.Reason))
 			return false, nil
 		}
 		notes = append(notes, fmt.Sprintf("%s: %v", addr, err))
 	}
-	r.report("damage_needs_quorum", notes...)
+	r.cfg.Report(diagnose.DamageNeedsQuorum(r.damage(), progress(notes), r.cfg.Member.Cluster))
 	return false, nil
 }
 
-// report publishes the reason with the given code. The notes describe the latest responses.
-func (r *remote) report(code string, notes ...string) {
-	if len(notes) == 0 {
-		notes = []string{"no other member has connected yet"}
-	}
-	r.cfg.Report(diagnose.Reason(code,
-		"error", r.disk.Journal.Record().Repair.Damage.Err,
-		"progress", strings.Join(notes[max(len(notes)-maxNotes, 0):], "; "),
-		"cluster name", r.cfg.Member.Cluster))
+// damage describes the damage that is being repaired.
+func (r *remote) damage() string { return r.disk.Journal.Record().Repair.Damage.Err }
+
+// progress joins the last notes about the responses of other members.
+func progress(notes []string) string {
+	return cmp.Or(strings.Join(notes[max(len(notes)-maxNotes, 0):], "; "), "no other member has connected yet")
 }
 
 // findMembers probes all addresses. It returns those at which a member of this node's cluster
@@ -261,7 +259,8 @@ func (r *remote) fetch(ctx context.Context, addr string) error {
 	}
 	defer conn.Close()
 	return r.staged.Fetch(ctx, conn, r.disk.Log.FirstIndex()-1, func(_ snapshot.Meta, have, total int64) {
-		r.report("damage_needs_snapshot", fmt.Sprintf("%s has sent %s of %s", addr, event.Bytes(have), event.Bytes(total)))
+		sent := fmt.Sprintf("%s has sent %s of %s", addr, event.Bytes(have), event.Bytes(total))
+		r.cfg.Report(diagnose.DamageNeedsSnapshot(r.damage(), sent))
 	})
 }
 

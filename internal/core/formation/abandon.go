@@ -16,7 +16,6 @@ const (
 	codeNotAllNamed     = "not_all_named"
 	codeNobodyGone      = "nobody_gone"
 	codeAbandoned       = "abandoned"
-	codeBeingChecked    = "being_asked"
 	codeClusterExists   = "cluster_exists"
 )
 
@@ -31,7 +30,7 @@ const (
 //
 // Abandon returns a *wire.Nack if a listed founder responds, if an unresponsive
 // founder is not listed, or if this node has accepted no record. The code
-// codeBeingChecked means that a founder is still being probed, and that the caller
+// wire.CodeBeingAsked means that a founder is still being probed, and that the caller
 // should try again.
 //
 // After the next Effects are saved, this node never accepts or commits the record
@@ -124,7 +123,7 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		}
 		if p := f.find(x.PeerAddr); p != nil && p.unanswered() {
 			f.probeAll()
-			return &wire.Nack{Code: codeBeingChecked, Reason: fmt.Sprintf("this node is still checking whether %s at %s responds; try again in a few seconds", x.Name, x.PeerAddr)}
+			return &wire.Nack{Code: wire.CodeBeingAsked, Reason: fmt.Sprintf("this node is still checking whether %s at %s responds; try again in a few seconds", x.Name, x.PeerAddr)}
 		}
 		live := f.livePeer(x)
 		isNamed := slices.ContainsFunc(named, func(o wire.Identity) bool { return sameIncarnation(o, x) })

@@ -73,7 +73,7 @@ func TestAbandonIsChecked(t *testing.T) {
 	w.start(w.at("c"))
 	f := New(w.at("a").cfg, w.at("a").disk)
 	var no *wire.Nack
-	if err := f.Abandon([]string{"c"}); !errors.As(err, &no) || no.Code != codeBeingChecked {
+	if err := f.Abandon([]string{"c"}); !errors.As(err, &no) || no.Code != wire.CodeBeingAsked {
 		t.Errorf("directly after the start: %v", err)
 	}
 }
@@ -132,7 +132,7 @@ func TestAbandonNeedsEveryRemainingFounder(t *testing.T) {
 	says := func(host string, words ...string) {
 		t.Helper()
 		for _, r := range w.at(host).f.Why() {
-			ok := r.Code == whyBlocked
+			ok := r.Code == event.CodeAcceptedGenesisBlocks
 			for _, x := range words {
 				ok = ok && strings.Contains(r.Text+r.WayOut, x)
 			}
@@ -185,7 +185,7 @@ func TestWrongAbandonLeadsToTwoClusters(t *testing.T) {
 		w.start(w.at(h))
 	}
 	w.run(20)
-	if code := w.abandon("c", "a", "b"); code != codeBeingChecked { // c's seeds don't contain them any more
+	if code := w.abandon("c", "a", "b"); code != wire.CodeBeingAsked { // c's seeds don't contain them any more
 		t.Fatal(code)
 	}
 	w.run(1)

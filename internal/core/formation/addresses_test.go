@@ -115,12 +115,12 @@ func TestDiscoveryLeadsToACluster(t *testing.T) {
 func TestJoinWithoutAddresses(t *testing.T) {
 	w := newWorld()
 	f := New(w.add("a", JoinOnly, nil, 1).cfg, Durable{})
-	if why := f.Why(); len(why) != 1 || why[0].Code != whyNoCluster || why[0].WayOut == "" {
+	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeNoClusterFound || why[0].WayOut == "" {
 		t.Fatalf("%+v", why)
 	}
 	f.AddAddresses([]string{"b"})
 	f.HandleFailure("b", nil, "connection refused")
-	if !slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == whyUnreachable && r.Addr == "b" }) {
+	if !slices.ContainsFunc(f.Why(), func(r event.Reason) bool { return r.Code == event.CodeSeedUnreachable && r.Addr == "b" }) {
 		t.Fatalf("%+v", f.Why())
 	}
 }

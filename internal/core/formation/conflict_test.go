@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -38,7 +39,7 @@ func TestConflictingGeneses(t *testing.T) {
 	told := false
 	for _, h := range hosts {
 		for _, r := range w.at(h).f.Why() {
-			told = told || r.Code == whyBlocked && strings.Contains(r.Text, "conflicting attempts") && strings.Contains(r.WayOut, "--gone b`")
+			told = told || r.Code == event.CodeAcceptedGenesisBlocks && strings.Contains(r.Text, "conflicting attempts") && strings.Contains(r.WayOut, "--gone b`")
 		}
 	}
 	if !told {

@@ -21,18 +21,18 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 	case len(problems) > 0:
 		return nil, problems
 	case accepted != nil:
-		return nil, []problem{{code: whyAcceptedElsewhere, peer: accepted}}
+		return nil, []problem{{kind: whyAcceptedElsewhere, peer: accepted}}
 	case len(f.visible(eligible)) >= 2*f.cfg.Expect:
-		return nil, []problem{{code: whyTooMany}}
+		return nil, []problem{{kind: whyTooMany}}
 	case len(eligible)+1 < f.cfg.Expect:
-		return nil, append(f.unavailablePeers(), problem{code: whyTooFew})
+		return nil, append(f.unavailablePeers(), problem{kind: whyTooFew})
 	}
 	picked := f.pickFounders(eligible)
 	switch {
 	case picked == nil:
 		return nil, f.notMutuallyVisible(eligible)
 	case !slices.ContainsFunc(picked, func(x founder) bool { return sameIncarnation(x.id, f.cfg.Self) }):
-		return nil, []problem{{code: whyOthersFound, peer: f.find(picked[0].addr)}}
+		return nil, []problem{{kind: whyOthersFound, peer: f.find(picked[0].addr)}}
 	}
 	return f.checkDistinct(picked, nil)
 }
@@ -43,12 +43,12 @@ func (f *Formation) dynamicFounders() ([]founder, []problem) {
 func (f *Formation) conflictingPeers() []problem {
 	var problems []problem
 	for p := range f.allPeers() {
-		switch code := f.problemWith(p); {
+		switch kind := f.problemWith(p); {
 		case p.self:
 		case p.unanswered():
-			problems = append(problems, problem{code: whyFirstAnswer, peer: p})
-		case code == whyExpectDiffers, code == whyPeerPinned:
-			problems = append(problems, problem{code: code, peer: p})
+			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
+		case kind == whyExpectDiffers, kind == whyPeerPinned:
+			problems = append(problems, problem{kind: kind, peer: p})
 		}
 	}
 	return problems
@@ -61,11 +61,11 @@ func (f *Formation) notMutuallyVisible(eligible []*peer) []problem {
 	var problems []problem
 	for _, p := range eligible {
 		if p.sinceChange < retryTicks {
-			problems = append(problems, problem{code: whyFirstAnswer, peer: p})
+			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
 		}
 	}
 	if len(problems) == 0 {
-		return []problem{{code: whyNotVisible}}
+		return []problem{{kind: whyNotVisible}}
 	}
 	return problems
 }
@@ -74,8 +74,8 @@ func (f *Formation) notMutuallyVisible(eligible []*peer) []problem {
 func (f *Formation) unavailablePeers() []problem {
 	var problems []problem
 	for p := range f.allPeers() {
-		if code := f.problemWith(p); code != "" { // never this node itself
-			problems = append(problems, problem{code: code, peer: p})
+		if kind := f.problemWith(p); kind != noProblem { // never this node itself
+			problems = append(problems, problem{kind: kind, peer: p})
 		}
 	}
 	return problems
@@ -129,8 +129,8 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 		if k := slices.IndexFunc(eligible, func(p *peer) bool { return sameIncarnation(p.hello.Self, old) }); k >= 0 {
 			p = eligible[k]
 		}
-		if p == nil || p.self || f.problemWith(p) != "" {
-			problems = append(problems, problem{code: whyCoFounder, peer: p, missing: old})
+		if p == nil || p.self || f.problemWith(p) != noProblem {
+			problems = append(problems, problem{kind: whyCoFounder, peer: p, missing: old})
 			continue
 		}
 		founders = append(founders, founder{addr: p.addr, id: p.hello.Self})
@@ -143,8 +143,8 @@ func (f *Formation) acceptedFounders(eligible []*peer) ([]founder, []problem) {
 // those. If there are none, it returns the founders sorted by data directory ID.
 func (f *Formation) checkDistinct(founders []founder, problems []problem) ([]founder, []problem) {
 	for i, x := range founders {
-		if code, with := findConflict(x, founders[:i]); code != "" {
-			problems = append(problems, problem{code: code, peer: f.findOrSelf(x.addr), other: f.findOrSelf(with)})
+		if kind, with := findConflict(x, founders[:i]); kind != noProblem {
+			problems = append(problems, problem{kind: kind, peer: f.findOrSelf(x.addr), other: f.findOrSelf(with)})
 		}
 	}
 	if len(problems) > 0 {
@@ -190,10 +190,10 @@ func (f *Formation) checkFounders(founders []wire.Identity) (code, why string) {
 		return "", ""
 	}
 	if k := slices.IndexFunc(f.peers, func(p peer) bool { return f.problemWith(&p) == whyExpectDiffers }); k >= 0 {
-		return codeExpect, f.explain(problem{code: whyExpectDiffers, peer: &f.peers[k]}).Text
+		return codeExpect, f.explain(problem{kind: whyExpectDiffers, peer: &f.peers[k]}).Text
 	}
 	if k := slices.IndexFunc(f.peers, func(p peer) bool { return f.problemWith(&p) == whyPeerPinned }); k >= 0 {
-		return codePinned, f.reason(whyPeerPinned, &f.peers[k]).Text
+		return codePinned, f.explain(problem{kind: whyPeerPinned, peer: &f.peers[k]}).Text
 	}
 	if p := findAccepted(eligible); p != nil {
 		return codeAcceptedElsewhere, fmt.Sprintf("%s has agreed to found a cluster with other nodes", p.describe())

@@ -113,12 +113,12 @@ func TestReasonsOfDynamicFounding(t *testing.T) {
 		f    *Formation
 		want string
 	}{
-		{"ready", w.seeing("b", "c"), whyWaitCoordinator},
-		{"alone", w.seeing(), whyTooFew},
-		{"not asked yet", unheard, whyFirstAnswer},
-		{"same name", twin(func(h *wire.Hello) { h.Self.Name = "a" }), whySameName},
-		{"same address", twin(func(h *wire.Hello) { h.Self.PeerAddr = "a" }), whySameAddress},
-		{"one only joins", twin(func(h *wire.Hello) { h.Expect = 0 }), whyJoins},
+		{"ready", w.seeing("b", "c"), event.CodeWaitingForCoordinator},
+		{"alone", w.seeing(), event.CodeTooFewEligible},
+		{"not asked yet", unheard, event.CodeWaitingForFirstAnswer},
+		{"same name", twin(func(h *wire.Hello) { h.Self.Name = "a" }), event.CodeSameName},
+		{"same address", twin(func(h *wire.Hello) { h.Self.PeerAddr = "a" }), event.CodeSameAddress},
+		{"one only joins", twin(func(h *wire.Hello) { h.Expect = 0 }), event.CodeJoinsOnly},
 	} {
 		why := c.f.Why()
 		if !slices.ContainsFunc(why, func(r event.Reason) bool { return r.Code == c.want }) {

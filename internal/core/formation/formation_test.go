@@ -172,7 +172,7 @@ func TestSingleAfterAccept(t *testing.T) {
 	if e := f.Effects(); e.Done || e.Save != nil {
 		t.Errorf("founded: %+v", e)
 	}
-	if why := f.Why(); len(why) != 1 || why[0].Code != whySingleGenesis {
+	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeSingleAfterAccept {
 		t.Errorf("says %+v", why)
 	}
 	f.HandleRequest(1, w.nodes[1].hello(), wire.Request{Commit: &wire.Commit{Genesis: w.genesisOf("x")}})
@@ -197,7 +197,7 @@ func TestUnreadableGenesisBlocks(t *testing.T) {
 			t.Errorf("asks %+v", c)
 		}
 	}
-	if why := f.Why(); e.Save != nil || len(why) != 1 || why[0].Code != whyUnreadable {
+	if why := f.Why(); e.Save != nil || len(why) != 1 || why[0].Code != event.CodeStateUnreadable {
 		t.Errorf("save %+v, says %+v", e.Save, why)
 	}
 }
@@ -276,7 +276,7 @@ func TestJoinKeepsAsking(t *testing.T) {
 		t.Fatalf("asked %v after b said pending", got)
 	}
 	f.HandleResponse("c", member(2), wire.Response{Join: &wire.JoinReply{Status: wire.JoinRefused, Code: "name_taken", Reason: "the name is taken"}})
-	if why := f.Why(); len(why) != 1 || why[0].Code != whyRefused {
+	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeJoinRefused {
 		t.Fatalf("says %+v", why)
 	}
 	wait(slowRetries*retryTicks - 1)

@@ -4,64 +4,47 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Codes of the reasons why a node is not in a cluster yet. They are stable. See
-// [Formation.Why].
+// problemKind is the kind of a [problem]. [Formation.explain] has a reason for each kind.
+type problemKind int
+
 const (
-	whyUnreachable     = "seed_unreachable"
-	whyRefuses         = "seed_refuses"
-	whyRemoved         = "seed_removed"
-	whySeedsDiffer     = "seeds_differ"
-	whyNameDiffers     = "cluster_name_differs"
-	whyVersion         = "version_differs"
-	whySameNode        = "same_node_twice"
-	whySameName        = "same_name"
-	whySameAddress     = "same_address"
-	whyNotASeed        = "not_a_seed"
-	whyOneSeed         = "one_seed"
-	whyWaitCoordinator = "waiting_for_coordinator"
-	whyWaitPromises    = "waiting_for_promises"
-	whyWaitAccepts     = "waiting_for_acceptance"
-	whyFounderRefuses  = "founder_refuses"
-	whyBlocked         = "accepted_genesis_blocks"
-	whyConflictGenesis = "conflict_accepted_genesis"
-	whySingleGenesis   = "single_after_accept"
-	whyTwoClusters     = "conflict_two_clusters"
-	whyClusterSilent   = "cluster_silent"
-	whyRolledBack      = "rolled_back"
-	whyUnreadable      = "state_unreadable"
-	whyAbandonedExists = "abandoned_genesis_exists"
-	whyPinned          = "pinned"
-	whyPinOther        = "pin_names_another_cluster"
-	whyPeerPinned      = "seed_pinned"
-	whyPending         = "join_pending"
-	whyRateLimited     = "rate_limited" // also a code of wire.JoinReply
-	whyRefused         = "join_refused"
-	whyNoCluster       = "no_cluster_found"
+	noProblem problemKind = iota
+	whyUnreachable
+	whyRefuses
+	whyRemoved
+	whySeedsDiffer
+	whyNameDiffers
+	whyVersion
+	whySameNode
+	whySameName
+	whySameAddress
+	whyNotASeed
+	whyOneSeed
+	whyPeerPinned
 
 	// only with Dynamic
-	whyExpectDiffers     = codeExpect
-	whyTooMany           = codeTooMany
-	whyTooFew            = "too_few_eligible"
-	whyFirstAnswer       = "waiting_for_first_answer"
-	whyNotVisible        = "not_mutually_visible"
-	whyOthersFound       = "others_found"
-	whyAcceptedElsewhere = "waiting_for_holder"
-	whyCoFounder         = "co_founder_missing"
-	whyJoins             = "joins_only"
+	whyExpectDiffers
+	whyTooMany
+	whyTooFew
+	whyFirstAnswer
+	whyNotVisible
+	whyOthersFound
+	whyAcceptedElsewhere
+	whyCoFounder
+	whyJoins
 
 	// only if a node was restored from a backup
-	whyRestoreWaits    = "restore_waits_for_seed"
-	whyRestoreBlocked  = "restore_blocked"
-	whyWaitRestored    = "waiting_for_restored_node"
-	whyRestoredMissing = "restored_node_missing"
-	whyBackupsDiffer   = "conflict_snapshots_differ"
-	whyOtherHistory    = "conflict_restored_node"
+	whyRestoreWaits
+	whyRestoreBlocked
+	whyRestoredMissing
+	whyBackupsDiffer
+	whyNoAddress
 )
 
 // problem is one thing that prevents this node from founding a cluster with
 // others.
 type problem struct {
-	code    string
+	kind    problemKind
 	peer    *peer         // the peer it is about; nil if it is about no single one
 	other   *peer         // for whySameNode, whySameName and whySameAddress: the other peer
 	missing wire.Identity // for whyCoFounder and whyRestoredMissing: the missing founder
@@ -92,40 +75,37 @@ func (f *Formation) staticFounders() ([]founder, []problem) {
 		if p.live || p.self {
 			met++
 		}
-		switch code := f.problemWith(p); {
+		switch kind := f.problemWith(p); {
 		case p.self:
 			self = true
 			list = append(list, founder{addr: p.addr, id: f.cfg.Self})
-		case code != "":
-			problems = append(problems, problem{code: code, peer: p})
+		case kind != noProblem:
+			problems = append(problems, problem{kind: kind, peer: p})
 		default:
 			list = append(list, founder{addr: p.addr, id: p.hello.Self})
 		}
 	}
 	switch {
 	case met == len(f.cfg.Seeds) && !self:
-		problems = append(problems, problem{code: whyNotASeed})
+		problems = append(problems, problem{kind: whyNotASeed})
 	case len(f.cfg.Seeds) < 2:
-		problems = append(problems, problem{code: whyOneSeed})
+		problems = append(problems, problem{kind: whyOneSeed})
 	}
 	return f.checkDistinct(list, problems)
 }
 
-// problemWith returns the code of the problem that prevents peer p from
-// founding a cluster with this node, or "" if there is none.
-func (f *Formation) problemWith(p *peer) string {
+// problemWith returns the kind of the problem that prevents peer p from
+// founding a cluster with this node, or noProblem.
+func (f *Formation) problemWith(p *peer) problemKind {
 	switch {
 	case p.self:
-		return ""
+		return noProblem
 	case p.refusal != nil:
 		switch p.refusal.Code {
 		case wire.RefusedProtocol:
 			return whyVersion
 		case wire.RefusedCluster:
 			return whyNameDiffers
-		}
-		if p.refusal.Code.TLS() {
-			return string(p.refusal.Code)
 		}
 		return whyRefuses
 	case !p.live:
@@ -145,7 +125,7 @@ func (f *Formation) problemWith(p *peer) string {
 	case !sameSet(f.cfg.Seeds, p.hello.Seeds):
 		return whySeedsDiffer
 	}
-	return ""
+	return noProblem
 }
 
 // staticSeeds returns the seeds for Static, and nil for Dynamic, where they
@@ -158,8 +138,8 @@ func (f *Formation) staticSeeds() []string {
 }
 
 // findConflict looks for a founder that has the same identity, peer address or
-// name as x. It returns the problem's code and that founder's address.
-func findConflict(x founder, others []founder) (code, with string) {
+// name as x. It returns the problem's kind and that founder's address.
+func findConflict(x founder, others []founder) (kind problemKind, with string) {
 	for _, o := range others {
 		switch {
 		case o.id.Incarnation == x.id.Incarnation, o.id.NodeID == x.id.NodeID:
@@ -170,5 +150,5 @@ func findConflict(x founder, others []founder) (code, with string) {
 			return whySameName, o.addr
 		}
 	}
-	return "", ""
+	return noProblem, ""
 }

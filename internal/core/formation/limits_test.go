@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -114,7 +115,7 @@ func TestMovedFounderDoesNotFork(t *testing.T) {
 		}
 	}
 	want := func(s string) bool {
-		return strings.HasPrefix(s, whyBlocked+" ") && strings.Contains(s, "a (incarnation 01") && strings.Contains(s, "c (incarnation 03")
+		return strings.HasPrefix(s, event.CodeAcceptedGenesisBlocks+" ") && strings.Contains(s, "a (incarnation 01") && strings.Contains(s, "c (incarnation 03")
 	}
 	if !slices.ContainsFunc(says, want) {
 		t.Errorf("no reason names the missing founders: %v", says)
@@ -180,7 +181,7 @@ func TestGroupsThatNeverMetBothFound(t *testing.T) {
 	late.cfg.Expect = 3
 	w.start(late)
 	w.run(100)
-	if why := late.f.Why(); late.disk.stage() != wire.Blank || len(why) != 1 || why[0].Code != whyTwoClusters {
+	if why := late.f.Why(); late.disk.stage() != wire.Blank || len(why) != 1 || why[0].Code != event.CodeConflictTwoClusters {
 		t.Fatalf("the node that sees both clusters is %s and gives the reasons %+v", describe(late.disk), why)
 	}
 }

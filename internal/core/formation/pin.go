@@ -1,8 +1,11 @@
 package formation
 
 import (
+	"cmp"
+
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // A pin is a file outside the data directory that holds the ID of the node's
@@ -35,13 +38,14 @@ func (f *Formation) pinned() bool {
 // explainOwnPin explains that this node has lost its disk, and that no member of its
 // former cluster, which the pin file names, responds.
 func (f *Formation) explainOwnPin() []event.Reason {
-	reasons := []event.Reason{f.reason(whyPinned, nil)}
+	file := cmp.Or(f.cfg.PinPath, "the pin")
+	reasons := []event.Reason{diagnose.Pinned(f.cfg.Pin, file)}
 	for p := range f.allPeers() {
-		switch code := f.problemWith(p); {
+		switch kind := f.problemWith(p); {
 		case p.live && p.inCluster(f.cfg.Cluster):
-			reasons = append(reasons, f.reason(whyPinOther, p))
-		case p.configured() && code != "" && code != whySeedsDiffer && code != whyExpectDiffers:
-			reasons = append(reasons, f.explain(problem{code: code, peer: p}))
+			reasons = append(reasons, p.about(diagnose.PinNamesAnotherCluster(p.describe(), p.hello.ClusterID, file)))
+		case p.configured() && kind != noProblem && kind != whySeedsDiffer && kind != whyExpectDiffers:
+			reasons = append(reasons, f.explain(problem{kind: kind, peer: p}))
 		}
 	}
 	return reasons

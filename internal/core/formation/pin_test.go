@@ -33,9 +33,9 @@ func TestPinPreventsSecondCluster(t *testing.T) {
 			t.Fatalf("pins at %q: the seeds led to another cluster\n%s", left, w.state())
 		}
 		for _, n := range w.nodes {
-			want := whyPeerPinned
+			want := event.CodeSeedPinned
 			if slices.Contains(left, n.host) {
-				want = whyPinned
+				want = event.CodePinned
 			}
 			k := slices.IndexFunc(n.f.Why(), func(r event.Reason) bool { return r.Code == want })
 			if k < 0 || !strings.Contains(n.f.Why()[k].Text, first.String()) || n.f.Why()[k].WayOut == "" {
@@ -69,7 +69,7 @@ func TestPinnedNodeJoinsItsCluster(t *testing.T) {
 	w.stop(w.at("x"))
 	w.start(z)
 	w.run(100)
-	if z.member() || !slices.ContainsFunc(z.f.Why(), func(r event.Reason) bool { return r.Code == whyPinOther && r.Addr == "y" }) {
+	if z.member() || !slices.ContainsFunc(z.f.Why(), func(r event.Reason) bool { return r.Code == event.CodePinNamesAnotherCluster && r.Addr == "y" }) {
 		t.Fatalf("it doesn't wait for x\n%s", w.state())
 	}
 	w.start(w.at("x"))

@@ -1,11 +1,11 @@
 package formation
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -71,14 +71,14 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	for p := range f.allPeers() {
 		known = append(known, p.met...)
 		required := p.configured() && f.cfg.Expect == 0
-		switch code := f.problemWith(p); {
-		case code == "":
-		case required && code == whyUnreachable:
-			problems = append(problems, problem{code: whyRestoreWaits, peer: p})
+		switch kind := f.problemWith(p); {
+		case kind == noProblem:
+		case required && kind == whyUnreachable:
+			problems = append(problems, problem{kind: whyRestoreWaits, peer: p})
 		case required, p.live:
-			problems = append(problems, problem{code: code, peer: p})
+			problems = append(problems, problem{kind: kind, peer: p})
 		case p.unanswered():
-			problems = append(problems, problem{code: whyFirstAnswer, peer: p})
+			problems = append(problems, problem{kind: whyFirstAnswer, peer: p})
 		}
 	}
 	if len(problems) > 0 {
@@ -86,15 +86,15 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	}
 	for _, x := range distinct(known) {
 		if !f.accountedFor(x) {
-			problems = append(problems, problem{code: whyRestoredMissing, missing: x})
+			problems = append(problems, problem{kind: whyRestoredMissing, missing: x})
 		}
 	}
 	eligible := f.eligible()
 	switch {
 	case len(eligible)+1 < f.cfg.Expect:
-		problems = append(append(problems, f.unavailablePeers()...), problem{code: whyTooFew})
+		problems = append(append(problems, f.unavailablePeers()...), problem{kind: whyTooFew})
 	case len(f.peers) == 0: // discovery has found nothing so far
-		problems = append(problems, problem{code: whyNoCluster + ":no_address"})
+		problems = append(problems, problem{kind: whyNoAddress})
 	}
 	founders := []founder{f.selfFounder()}
 	for _, p := range eligible {
@@ -105,9 +105,8 @@ func (f *Formation) restoredFounders() ([]founder, []problem) {
 	return f.checkDistinct(founders, problems)
 }
 
-// restoredProblemWith makes the checks of problemWith that apply only to a restored node. It
-// returns a problem code, or "".
-func (f *Formation) restoredProblemWith(p *peer) string {
+// restoredProblemWith makes the checks of problemWith that apply only to a restored node.
+func (f *Formation) restoredProblemWith(p *peer) problemKind {
 	switch {
 	case p.hello.Backup != "" && p.hello.Backup != f.d.Backup:
 		return whyBackupsDiffer
@@ -116,7 +115,7 @@ func (f *Formation) restoredProblemWith(p *peer) string {
 	case !p.probed: // p.met is not known yet
 		return whyFirstAnswer
 	}
-	return ""
+	return noProblem
 }
 
 // checkRestoredFounders checks the founders in a Prepare request to a restored node. They
@@ -157,9 +156,9 @@ func (f *Formation) memberOfOtherHistory() *peer {
 
 // explainRestored explains that this node waits for the restored node x.
 func (f *Formation) explainRestored(x wire.Identity) event.Reason {
-	key := whyRestoredMissing
+	node := x.Name + " at " + x.PeerAddr
 	if f.isLive(x) {
-		key = whyWaitRestored
+		return diagnose.About(x.NodeID, x.PeerAddr, diagnose.WaitingForRestoredNode(node, x.Name))
 	}
-	return founder{addr: x.PeerAddr, id: x}.reason(key, "node", fmt.Sprintf("%s at %s", x.Name, x.PeerAddr))
+	return diagnose.About(x.NodeID, x.PeerAddr, diagnose.RestoredNodeMissing(node))
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/race"
 )
@@ -119,8 +120,8 @@ func TestRestoredNodeIsRemembered(t *testing.T) {
 	}
 	w.start(b)
 	w.start(c)
-	wantReason(t, w, b, whyRestoredMissing)
-	wantReason(t, w, c, whyRestoredMissing)
+	wantReason(t, w, b, event.CodeRestoredNodeMissing)
+	wantReason(t, w, c, event.CodeRestoredNodeMissing)
 	w.start(a)
 	if w.run(100); !w.allIn() || c.disk.ClusterID != a.disk.ClusterID {
 		t.Errorf("the nodes are not in one cluster:\n%s", w.state())
@@ -137,7 +138,7 @@ func TestAcceptedGenesisBlocksRestore(t *testing.T) {
 	w.run(2 * retryTicks)
 	w.restore(a, "monday")
 	w.start(a)
-	wantReason(t, w, a, whyRestoreBlocked)
+	wantReason(t, w, a, event.CodeRestoreBlocked)
 	w.wipe(b)
 	w.start(b)
 	if w.run(100); !w.allIn() || b.disk.Backup != "monday" {

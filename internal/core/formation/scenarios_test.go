@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -163,7 +164,7 @@ func TestWrongClusterContact(t *testing.T) {
 		why := n.f.Why()
 		found := false
 		for _, r := range why {
-			found = found || r.Code == whyNameDiffers && r.Addr == "a"
+			found = found || r.Code == event.CodeClusterNameDiffers && r.Addr == "a"
 		}
 		if n.disk.stage() != wire.Blank || !found {
 			t.Errorf("%s is %s and says %v", h, describe(n.disk), why)

@@ -8,11 +8,10 @@ import (
 )
 
 // dynamicProblemWith makes the checks of problemWith that apply only in Dynamic mode.
-// It returns a problem code, or "".
-func (f *Formation) dynamicProblemWith(p *peer) string {
+func (f *Formation) dynamicProblemWith(p *peer) problemKind {
 	switch {
 	case p.hello.Expect == f.cfg.Expect:
-		return ""
+		return noProblem
 	case p.hello.Expect == 0 && len(p.hello.Seeds) == 0:
 		return whyJoins
 	}
@@ -24,7 +23,7 @@ func (f *Formation) dynamicProblemWith(p *peer) string {
 func (f *Formation) eligible() []*peer {
 	var eligible []*peer
 	for p := range f.allPeers() {
-		if p.self || f.problemWith(p) != "" || p.hello.Stage == wire.InCluster {
+		if p.self || f.problemWith(p) != noProblem || p.hello.Stage == wire.InCluster {
 			continue
 		}
 		same := func(o *peer) bool { return o.hello.Self.Incarnation == p.hello.Self.Incarnation }

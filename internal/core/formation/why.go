@@ -30,15 +30,16 @@ func (f *Formation) reasons() []event.Reason {
 	_, joins := f.joinTarget()
 	switch abandoned := f.memberOfAbandoned(); {
 	case f.genesisUnreadable():
-		return []event.Reason{f.reason(whyUnreadable, nil)}
+		return []event.Reason{diagnose.StateUnreadable()}
 	case f.rolledBack() && abandoned != nil:
-		return []event.Reason{f.reason(whyAbandonedExists, abandoned)}
+		return []event.Reason{abandoned.about(diagnose.AbandonedGenesisExists(abandoned.hello.ClusterID, abandoned.describe()))}
 	case f.rolledBack():
-		return []event.Reason{f.reason(whyRolledBack, nil)}
+		return []event.Reason{diagnose.RolledBack()}
 	case joins:
 		return []event.Reason{f.explainJoining()}
 	case f.memberOfOtherHistory() != nil:
-		return []event.Reason{f.reason(whyOtherHistory, f.memberOfOtherHistory())}
+		p := f.memberOfOtherHistory()
+		return []event.Reason{p.about(diagnose.ConflictRestoredNode(p.describe(), p.hello.ClusterID))}
 	case f.pinned():
 		return f.explainOwnPin()
 	case len(f.clusters()) > 1:
@@ -48,134 +49,143 @@ func (f *Formation) reasons() []event.Reason {
 	case f.awaitedRestored() != nil:
 		return []event.Reason{f.explainRestored(*f.awaitedRestored())}
 	case f.cfg.Mode == Single:
-		return []event.Reason{f.reason(whySingleGenesis, nil, "co-founders", f.coFounders())}
+		return []event.Reason{diagnose.SingleAfterAccept(f.coFounders())}
 	case f.cfg.Mode == JoinOnly:
 		return f.explainNoCluster()
 	}
 	return f.explainNotFounded()
 }
 
-// reason fills in a message template with [diagnose.Reason]. It adds placeholder values
-// that describe this node and, if p is not nil, the node at p's address.
-func (f *Formation) reason(key string, p *peer, facts ...any) event.Reason {
-	facts = append(facts, "seeds", f.cfg.Seeds, "expect", f.cfg.Expect, "cluster name", f.cfg.Cluster,
-		"pin", f.cfg.Pin, "pin file", cmp.Or(f.cfg.PinPath, "the pin"))
-	if p == nil {
-		return diagnose.Reason(key, facts...)
-	}
-	facts = append(facts, "node", p.describe(), "addr", p.addr, "time", f.duration(p.sinceChange),
-		"its seeds", p.hello.Seeds, "its expect", p.hello.Expect, "its cluster name", p.hello.Cluster,
-		"its cluster", p.hello.ClusterID, "its pin", p.hello.Pin)
-	if p.refusal != nil {
-		facts = append(facts, "cause", p.refusal.Reason, "fix the cause", diagnose.Fix(p.refusal.Code), "name", f.cfg.Self.Name)
-	}
-	r := diagnose.About(0, p.addr, key, facts...)
-	if p.hasHello {
-		r.Peer = p.hello.Self.NodeID
+// about returns r as a reason that concerns the node at p's address. If p is nil, it returns r.
+func (p *peer) about(r event.Reason) event.Reason {
+	if p != nil {
+		r.Addr = p.addr
+		if p.hasHello {
+			r.Peer = p.hello.Self.NodeID
+		}
 	}
 	return r
 }
 
+// about returns r as a reason that concerns the founder x.
+func (x founder) about(r event.Reason) event.Reason { return diagnose.About(x.id.NodeID, x.addr, r) }
+
 // explain returns the reason to show for x.
 func (f *Formation) explain(x problem) event.Reason {
-	p, key := x.peer, x.code
-	switch x.code {
-	case whyUnreachable:
-		if !p.hasHello && f.duration(p.sinceChange) < time.Second {
-			key += ":yet"
-		}
-		return f.reason(key, p, "error", cmp.Or(p.err, "the first request has not finished"))
-	case whyRestoreWaits:
-		return f.reason(key, p, "error", cmp.Or(p.err, "the first request has not finished"))
-	case whyRestoredMissing:
-		return f.explainRestored(x.missing)
-	case whyBackupsDiffer:
-		return f.reason(key, p, "backup", f.d.Backup, "its backup", p.hello.Backup)
-	case whyVersion:
-		if p.refusal != nil {
-			key += ":refused"
-		}
-		return f.reason(key, p, "its protocols", p.hello.Protocols(), "protocols", wire.OwnProtocols())
-	case whyNameDiffers:
-		if p.refusal != nil {
-			key += ":refused"
-		}
-	case whySeedsDiffer:
-		switch {
-		case p.hello.Expect > 0:
-			key += ":expect"
-		case len(p.hello.Seeds) == 0:
-			key += ":none"
-		}
-	case whyExpectDiffers:
-		if p.hello.Expect == 0 {
-			key += ":seeds"
-		}
-	case whyFirstAnswer:
-		if !p.hasHello {
-			key += ":none"
-		}
-	case whySameNode, whySameName, whySameAddress:
-		return f.reason(key, p, "other addr", x.other.addr)
-	case whyTooMany, whyTooFew, whyNotVisible, whyOthersFound:
-		return f.explainFounders(x)
-	case whyCoFounder:
-		return f.explainCoFounder(x)
-	}
-	return f.reason(key, p)
-}
-
-// explainFounders explains a problem with the number of available founders.
-func (f *Formation) explainFounders(x problem) event.Reason {
-	eligible := f.eligible()
-	switch x.code {
+	switch eligible := f.eligible(); x.kind {
+	case whyNotASeed:
+		return diagnose.NotASeed(f.cfg.Seeds)
+	case whyOneSeed:
+		return diagnose.OneSeed(f.cfg.Seeds)
+	case whyNoAddress:
+		return diagnose.NoClusterFoundNoAddress(f.cfg.Cluster)
 	case whyTooMany:
 		n := len(f.visible(eligible))
-		return f.reason(x.code, nil, "count", n, "nodes", f.listVisible(eligible, n), "twice", 2*f.cfg.Expect, "majority", n/2+1)
+		return diagnose.TooManyEligible(n, f.cfg.Expect, f.listVisible(eligible, n), 2*f.cfg.Expect, n/2+1)
 	case whyTooFew:
-		return f.reason(x.code, nil, "count", len(eligible)+1, "nodes", f.listVisible(eligible, 0))
+		return diagnose.TooFewEligible(len(eligible)+1, f.cfg.Expect, f.listVisible(eligible, 0))
 	case whyNotVisible:
-		return f.reason(x.code, nil, "links", f.listNotVisible(eligible))
+		return diagnose.NotMutuallyVisible(f.cfg.Expect, f.listNotVisible(eligible))
+	case whyOthersFound:
+		return x.peer.about(diagnose.OthersFound(names(identities(f.pickFounders(eligible)))))
+	case whyCoFounder:
+		return diagnose.About(x.missing.NodeID, x.missing.PeerAddr, f.explainCoFounder(x))
+	case whyRestoredMissing:
+		return f.explainRestored(x.missing)
 	}
-	return f.reason(x.code, x.peer, "founders", names(identities(f.pickFounders(eligible))))
+	return x.peer.about(f.explainPeer(x))
+}
+
+// explainPeer explains a problem with one peer.
+func (f *Formation) explainPeer(x problem) event.Reason {
+	p, node := x.peer, x.peer.describe()
+	err, since := cmp.Or(p.err, "the first request has not finished"), f.duration(p.sinceChange)
+	switch k := x.kind; {
+	case k == whyUnreachable && !p.hasHello && since < time.Second:
+		return diagnose.SeedUnreachableYet(node, err)
+	case k == whyUnreachable:
+		return diagnose.SeedUnreachable(node, since, err)
+	case k == whyRefuses && p.refusal.Code.TLS():
+		return diagnose.TLSFailure(p.refusal.Code, node, p.refusal.Reason)
+	case k == whyRefuses:
+		return diagnose.SeedRefuses(node, p.refusal.Reason, diagnose.Fix(p.refusal.Code, f.cfg.Self.Name))
+	case k == whyRemoved:
+		return diagnose.SeedRemoved(node)
+	case k == whySeedsDiffer && p.hello.Expect > 0:
+		return diagnose.SeedsDifferExpect(node, p.hello.Expect, f.cfg.Seeds)
+	case k == whySeedsDiffer && len(p.hello.Seeds) == 0:
+		return diagnose.SeedsDifferNone(node)
+	case k == whySeedsDiffer:
+		return diagnose.SeedsDiffer(node, p.hello.Seeds, f.cfg.Seeds)
+	case k == whyNameDiffers && p.refusal != nil:
+		return diagnose.ClusterNameDiffersRefused(node, f.cfg.Cluster)
+	case k == whyNameDiffers:
+		return diagnose.ClusterNameDiffers(node, p.hello.Cluster, f.cfg.Cluster)
+	case k == whyVersion && p.refusal != nil:
+		return diagnose.VersionDiffersRefused(node)
+	case k == whyVersion:
+		return diagnose.VersionDiffers(node, p.hello.Protocols(), wire.OwnProtocols())
+	case k == whySameNode:
+		return diagnose.SameNodeTwice(x.other.addr, p.addr)
+	case k == whySameName:
+		return diagnose.SameName(x.other.addr, p.addr)
+	case k == whySameAddress:
+		return diagnose.SameAddress(x.other.addr, p.addr)
+	case k == whyPeerPinned:
+		return diagnose.SeedPinned(node, p.hello.Pin)
+	case k == whyExpectDiffers && p.hello.Expect == 0:
+		return diagnose.ExpectDiffersSeeds(node, p.hello.Seeds)
+	case k == whyExpectDiffers:
+		return diagnose.ExpectDiffers(node, p.hello.Expect, f.cfg.Expect)
+	case k == whyFirstAnswer && !p.hasHello:
+		return diagnose.WaitingForFirstAnswerNone(node)
+	case k == whyFirstAnswer:
+		return diagnose.WaitingForFirstAnswer(node)
+	case k == whyAcceptedElsewhere:
+		return diagnose.WaitingForHolder(node)
+	case k == whyJoins:
+		return diagnose.JoinsOnly(node)
+	case k == whyRestoreWaits:
+		return diagnose.RestoreWaitsForSeed(node, err)
+	case k == whyRestoreBlocked:
+		return diagnose.RestoreBlocked(node)
+	case k == whyBackupsDiffer:
+		return diagnose.ConflictSnapshotsDiffer(node, p.hello.Backup, f.d.Backup)
+	}
+	panic(fmt.Sprintf("formation: no reason for a problem of kind %d", x.kind))
 }
 
 // explainCoFounder explains that a node with which this node has agreed to found a
 // cluster is unavailable.
 func (f *Formation) explainCoFounder(x problem) event.Reason {
-	key := x.code
-	if f.isLive(x.missing) || x.peer != nil && x.peer.refusal != nil {
-		key += ":changed"
-	}
 	missing := fmt.Sprintf("%s (incarnation %s) at %s", x.missing.Name, x.missing.Incarnation, x.missing.PeerAddr)
+	if f.isLive(x.missing) || x.peer != nil && x.peer.refusal != nil {
+		return diagnose.CoFounderMissingChanged(f.coFounders(), missing)
+	}
 	// Abandon refuses unless all founders that don't respond are named.
-	gone := sortedSet(nodeNames(slices.DeleteFunc(f.affectedFounders(), f.isLive)))
-	r := f.reason(key, nil, f.abandonFacts(gone, "co-founders", f.coFounders(), "missing", missing)...)
-	r.Peer, r.Addr = x.missing.NodeID, x.missing.PeerAddr
-	return r
+	gone := nodeNames(slices.DeleteFunc(f.affectedFounders(), f.isLive))
+	return diagnose.CoFounderMissing(f.coFounders(), missing, f.abandonAdvice(gone))
 }
 
 // explainJoining describes the progress of this node's request to join a cluster.
 func (f *Formation) explainJoining() event.Reason {
 	id, _ := f.joinTarget()
-	key, cause := whyPending, ""
-	switch j := f.joinReply; {
+	j, why := f.joinReply, diagnose.JoinPending
+	switch {
 	case j == nil || f.joinCluster != id:
-		key += ":first"
+		return diagnose.About(0, f.joinAddr, diagnose.JoinPendingFirst(id))
 	case j.Status == wire.JoinRefused:
-		key, cause = whyRefused, j.Reason
-	case j.Code == whyRateLimited:
-		key, cause = whyRateLimited, j.Reason
-	case j.Code == "not_approved":
-		key, cause = "not_approved:self", j.Reason
-	case j.Code == "no_leader":
-		key, cause = key+":no_leader", j.Reason
-	case j.Code == "unreachable":
-		key, cause = key+":unreachable", j.Reason
-	default:
-		cause = j.Reason
+		why = diagnose.JoinRefused
+	case j.Code == event.CodeRateLimited:
+		why = diagnose.RateLimited
+	case j.Code == event.CodeNotApproved:
+		why = diagnose.NotApprovedSelf
+	case j.Code == event.CodeNoLeader:
+		why = diagnose.JoinPendingNoLeader
+	case j.Code == wire.CodeUnreachable:
+		why = diagnose.JoinPendingUnreachable
 	}
-	return diagnose.About(0, f.joinAddr, key, "cluster", id, "cause", cmp.Or(cause, "no decision yet"))
+	return diagnose.About(0, f.joinAddr, why(id, cmp.Or(j.Reason, "no decision yet")))
 }
 
 // joinAnswer returns the last response to the request to join, without the
@@ -203,7 +213,7 @@ func (f *Formation) explainTwoClusters() event.Reason {
 		clusters = append(clusters, fmt.Sprintf("%s in %s", diagnose.Names(members), id))
 	}
 	slices.Sort(clusters)
-	return f.reason(whyTwoClusters, nil, "clusters", strings.Join(clusters, "; "))
+	return diagnose.ConflictTwoClusters(f.cfg.Cluster, strings.Join(clusters, "; "))
 }
 
 // explainSeenCluster explains why this node can't join a cluster that it has
@@ -214,9 +224,9 @@ func (f *Formation) explainSeenCluster() []event.Reason {
 		switch {
 		case !p.inCluster(f.cfg.Cluster):
 		case !p.live:
-			reasons = append(reasons, f.reason(whyClusterSilent, p))
+			reasons = append(reasons, p.about(diagnose.ClusterSilent(p.describe(), p.hello.ClusterID, f.duration(p.sinceChange))))
 		default:
-			reasons = append(reasons, f.reason(whyConflictGenesis, p, "accepted cluster", f.acceptedID, "co-founders", f.coFounders()))
+			reasons = append(reasons, p.about(diagnose.ConflictAcceptedGenesis(p.describe(), p.hello.ClusterID, f.acceptedID, f.coFounders())))
 		}
 	}
 	return reasons
@@ -228,23 +238,23 @@ func (f *Formation) explainNoCluster() []event.Reason {
 	var reasons []event.Reason
 	refused := 0 // peers that refuse this node, and so don't tell which cluster they are in
 	for p := range f.allPeers() {
-		code := f.problemWith(p)
-		if !p.configured() || code == "" || code == whySeedsDiffer {
+		kind := f.problemWith(p)
+		if !p.configured() || kind == noProblem || kind == whySeedsDiffer {
 			continue
 		}
 		if p.refusal != nil {
 			refused++
 		}
-		reasons = append(reasons, f.explain(problem{code: code, peer: p}))
+		reasons = append(reasons, f.explain(problem{kind: kind, peer: p}))
 	}
-	key, addrs := whyNoCluster, f.configuredAddrs()
+	addrs := f.configuredAddrs()
 	switch len(addrs) {
 	case 0:
-		key += ":no_address"
+		return append(reasons, diagnose.NoClusterFoundNoAddress(f.cfg.Cluster))
 	case refused:
-		key += ":refused"
+		return append(reasons, diagnose.NoClusterFoundRefused(f.cfg.Cluster, addrs))
 	}
-	return append(reasons, f.reason(key, nil, "addresses", addrs))
+	return append(reasons, diagnose.NoClusterFound(addrs, f.cfg.Cluster))
 }
 
 // explainNotFounded explains why the founders have not founded a cluster yet.
@@ -261,18 +271,10 @@ func (f *Formation) explainNotFounded() []event.Reason {
 		return reasons
 	case f.blockedFor(founders):
 		return append(reasons, f.explainBlocked())
+	case f.cfg.Mode != Static:
+		return append(reasons, founders[0].about(diagnose.WaitingForCoordinatorExpect(names(identities(founders)), founders[0].id.Name)))
 	}
-	key := whyWaitCoordinator
-	if f.cfg.Mode != Static {
-		key += ":expect"
-	}
-	return append(reasons, founders[0].reason(key, "count", len(founders), "founders", names(identities(founders))))
-}
-
-// reason fills in a message template like [diagnose.Reason], and adds the name, ID and
-// address of founder x.
-func (x founder) reason(key string, facts ...any) event.Reason {
-	return diagnose.About(x.id.NodeID, x.addr, key, append(facts, "name", x.id.Name)...)
+	return append(reasons, founders[0].about(diagnose.WaitingForCoordinator(len(founders), founders[0].id.Name)))
 }
 
 // explainAttempt lists the founders whose response the current attempt waits
@@ -283,11 +285,11 @@ func (f *Formation) explainAttempt() []event.Reason {
 		switch p := f.find(x.addr); {
 		case f.attempt.answered[i]:
 		case p.attemptNack != nil:
-			reasons = append(reasons, x.reason(whyFounderRefuses, "cause", p.attemptNack.Reason))
+			reasons = append(reasons, x.about(diagnose.FounderRefuses(x.id.Name, p.attemptNack.Reason)))
 		case f.attempt.genesis == nil:
-			reasons = append(reasons, x.reason(whyWaitPromises))
+			reasons = append(reasons, x.about(diagnose.WaitingForPromises(x.id.Name)))
 		default:
-			reasons = append(reasons, x.reason(whyWaitAccepts))
+			reasons = append(reasons, x.about(diagnose.WaitingForAcceptance(x.id.Name)))
 		}
 	}
 	return reasons
@@ -297,7 +299,7 @@ func (f *Formation) explainAttempt() []event.Reason {
 // operator can abandon that proposal.
 func (f *Formation) explainBlocked() event.Reason {
 	if len(f.blocked.genesis.Founders) == 0 {
-		return f.reason(whyBlocked+":unreadable", nil)
+		return diagnose.AcceptedGenesisBlocksUnreadable()
 	}
 	lost := missing(f.blocked.genesis.Founders, f.blocked.founders)
 	var gone, goneNames []string
@@ -313,12 +315,13 @@ func (f *Formation) explainBlocked() event.Reason {
 	}
 	switch {
 	case len(gone) > 0:
-		return f.reason(whyBlocked, nil, f.abandonFacts(sortedSet(goneNames), "gone", diagnose.Names(gone))...)
+		slices.Sort(gone)
+		return diagnose.AcceptedGenesisBlocks(gone, f.abandonAdvice(goneNames))
 	case f.blocked.abandoned:
-		return f.reason(whyBlocked+":abandoned", nil, "accepted", f.acceptedNames())
+		return diagnose.AcceptedGenesisBlocksAbandoned(f.acceptedNames())
 	}
 	silent := f.silentFounders()
-	return f.reason(whyBlocked+":several", nil, f.abandonFacts(silent, "gone", silent)...)
+	return diagnose.AcceptedGenesisBlocksSeveral(f.acceptedNames(), silent, strings.Join(silent, ","))
 }
 
 // silentFounders returns the sorted names of unresponsive founders. It considers every
@@ -339,15 +342,14 @@ func (f *Formation) isLive(i wire.Identity) bool {
 	return sameIncarnation(i, f.cfg.Self) || f.livePeer(i) != nil
 }
 
-// abandonFacts returns the placeholder names and values for a message that tells an
-// operator how to abandon a founding proposal. The first argument names the lost founders.
-// Further arguments are name-value pairs to include in the result.
-func (f *Formation) abandonFacts(gone []string, facts ...any) []any {
-	accepted, command := f.acceptedNames(), diagnose.Part("abandon")
+// abandonAdvice returns how an operator can abandon a founding proposal whose founders with
+// the given names are lost.
+func (f *Formation) abandonAdvice(gone []string) diagnose.Advice {
+	accepted, advice := f.acceptedNames(), diagnose.Abandon
 	if len(accepted) > 1 {
-		command = "abandon:each"
+		advice = diagnose.AbandonOnEach
 	}
-	return append(facts, "or give them up", command, "gone names", strings.Join(gone, ","), "accepted", accepted)
+	return advice(strings.Join(sortedSet(gone), ","), accepted)
 }
 
 // coFounders returns the names of the nodes with which this node has agreed to found a

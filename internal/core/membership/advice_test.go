@@ -62,7 +62,7 @@ func TestAdviceEndsShortWaits(t *testing.T) {
 	for _, pending := range []bool{true, false} {
 		s := stateOf(t, voters)
 		s.Pending = pending
-		if why := remove(s, 2); pending != (len(why) > 0) || pending && why[0].Code != codePending {
+		if why := remove(s, 2); pending != (len(why) > 0) || pending && why[0].Code != event.CodeChangePending {
 			t.Errorf("another change is pending: %v; the removal gets %v", pending, why)
 		}
 	}

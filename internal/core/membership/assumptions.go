@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // assumption is one element of the list that [Forecast] gets.
@@ -102,11 +103,11 @@ func (x *simulation) remove(m MemberState) {
 	v := newView(x.State, x.policy)
 	c, why := PlanRemove(x.State, x.policy, m.Member.ID, false)
 	if to := x.bestCandidate(c); why == nil && m.Member.ID == x.Leader && to.Member.ID != 0 {
-		x.apply(Change{Lead: to.Member.ID}, Why{v.about(to, codeAskedFor+":lead", "other", name(m))})
+		x.apply(Change{Lead: to.Member.ID}, Why{about(to, diagnose.AskedForLead(v.label(to), name(m)))})
 		c, why = PlanRemove(x.State, x.policy, m.Member.ID, false)
 	}
 	if x.refused = why; why == nil {
-		x.apply(c, Why{v.about(m, codeAskedFor)})
+		x.apply(c, Why{about(m, diagnose.AskedFor(v.label(m)))})
 	}
 }
 

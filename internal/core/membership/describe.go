@@ -44,15 +44,15 @@ func (x *simulation) labels(ids ...cluster.NodeID) string {
 	var names []string
 	for _, id := range ids {
 		m, _ := find(x.Members, id)
-		names = append(names, label(x.Members, m))
+		names = append(names, x.label(m))
 	}
 	return diagnose.Names(names)
 }
 
-// label returns m's name. If ms lists the node twice because it rejoined after losing
+// label returns m's name. If the node is listed twice because it rejoined after losing
 // its disk, label appends "(old disk)" or "(new disk)".
-func label(ms []MemberState, m MemberState) string {
-	for _, o := range ms {
+func (s *State) label(m MemberState) string {
+	for _, o := range s.Members {
 		switch {
 		case name(o) != name(m) || o.Member.ID == m.Member.ID:
 		case replaces(m, o):

@@ -86,7 +86,7 @@ func (x *simulation) run() {
 func (x *simulation) plan() (Change, Why) {
 	if x.leaderless {
 		v := newView(x.State, x.policy)
-		return Change{}, Why{*v.blocked(codeNoQuorum)}
+		return Change{}, Why{v.whyNoQuorum()}
 	}
 	return Plan(x.State, x.policy)
 }
@@ -131,7 +131,7 @@ func (x *simulation) elect() {
 	best := x.bestCandidate(Change{})
 	x.Leader, x.leaderless = best.Member.ID, best.Member.ID == 0
 	if !x.leaderless && strength(x.State).Survives >= 0 {
-		x.steps = append(x.steps, event.ForecastStep{Text: x.prefix + "another voter is elected leader, say " + label(x.Members, best), Why: []event.Reason{}})
+		x.steps = append(x.steps, event.ForecastStep{Text: x.prefix + "another voter is elected leader, say " + x.label(best), Why: []event.Reason{}})
 		x.prefix = ""
 	}
 }

@@ -3,6 +3,8 @@ package membership
 import (
 	"cmp"
 	"slices"
+
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // maxLeaderLag is how many entries a voter may lag and still be chosen for a
@@ -19,7 +21,7 @@ func (v *view) moveLeader() (Change, Why) {
 	best := slices.MinFunc(ready, func(a, b MemberState) int {
 		return cmp.Or(v.zoneRank(a)-v.zoneRank(b), cmp.Compare(b.Match, a.Match))
 	})
-	return Change{Lead: best.Member.ID}, v.reasons([]MemberState{best}, codeLeaderZone)
+	return Change{Lead: best.Member.ID}, Why{about(best, diagnose.LeaderZone(v.label(best), zoneText(best), zoneText(v.leader())))}
 }
 
 // votersInBetterZones returns the voters whose zone is preferred to the leader's,
@@ -30,18 +32,22 @@ func (v *view) votersInBetterZones() []MemberState {
 
 func (v *view) zoneRank(m MemberState) int { return v.policy.ZoneRank(m.Member.Zone) }
 
-// leadershipBlocker returns the code of the reason why the voter m can't become the
-// leader yet, or "".
+// leadershipBlocker returns the phrase that says why the voter m can't become the leader
+// yet, or "" if it can.
 func (v *view) leadershipBlocker(m MemberState) string {
 	switch {
 	case !m.Active:
-		return codeNotActive
+		return v.absence(m)
 	case m.Stopping:
-		return codeStopping
-	case m.Stalled, m.ApplyStalled, m.ActiveTicks < v.policy.StabilityTicks:
-		return codeNotStable
+		return "is about to stop"
+	case m.Stalled:
+		return "has a slow disk"
+	case m.ApplyStalled:
+		return "has a stalled state machine"
+	case m.ActiveTicks < v.policy.StabilityTicks:
+		return "has responded for " + v.span(m.ActiveTicks) + " only"
 	case m.Snapshotting || !m.CaughtUp && m.Match+maxLeaderLag < v.LastIndex:
-		return codeCatchingUp
+		return "is catching up"
 	}
 	return ""
 }

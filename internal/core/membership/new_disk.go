@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // A node that lost its disk comes back with a new identity and the same name. The
@@ -100,5 +102,8 @@ func (v *view) removeReplaced() (Change, Why) {
 		_, ok := v.replacementOf(m)
 		return ok && !m.Active
 	})
-	return Change{Remove: ids(gone)}, v.reasons(gone, codeRemovingWiped)
+	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {
+		successor, _ := v.replacementOf(m)
+		return diagnose.RemovingWiped(v.label(m), successor.Member.ID)
+	})
 }

@@ -55,27 +55,21 @@ func Plan(s State, p Policy) (Change, Why) {
 func (v *view) blocker() *event.Reason {
 	switch {
 	case v.Leader == 0:
-		return v.blocked(codeNoLeader + ":membership")
+		return new(diagnose.NoLeaderMembership())
 	case v.Joint, v.Pending:
-		return v.blocked(codePending)
+		return new(diagnose.ChangePending())
 	case countActive(v.voters) < majority(len(v.voters)):
-		return v.blocked(codeNoQuorum)
+		return new(v.whyNoQuorum())
 	}
 	return nil
-}
-
-// blocked explains why the cluster's membership can't change now. The argument names the
-// message template; see [diagnose.Reason].
-func (v *view) blocked(key string) *event.Reason {
-	r := diagnose.Reason(key, v.facts()...)
-	return &r
 }
 
 // nextChange returns the first change that applies, in the order that the package
 // documentation gives, and the reasons for it.
 func (v *view) nextChange() (Change, Why) {
 	for _, rule := range []func() (Change, Why){
-		v.removeReplaced, v.removeUnseen, v.demoteSurplus, v.promoteMissing, v.replaceVoters, v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
+		v.removeReplaced, v.removeUnseen, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
+		v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
 	} {
 		if c, why := rule(); !c.Empty() {
 			return c.sorted(), why
@@ -87,14 +81,17 @@ func (v *view) nextChange() (Change, Why) {
 // whyPaused returns the reasons to show while changes are paused. c is the change
 // that would be made otherwise.
 func (v *view) whyPaused(c Change) Why {
-	why := Why{*v.blocked(codePaused)}
+	why := Why{diagnose.Paused(v.Paused)}
 	for _, part := range []struct {
 		ids []cluster.NodeID
-		key string
-	}{{c.Promote, ""}, {c.Demote, ":demote"}, {c.Remove, ":remove"}, {[]cluster.NodeID{c.Lead}, ":lead"}} {
+		why func(member, cause string) event.Reason
+	}{
+		{c.Promote, diagnose.HeldByPause}, {c.Demote, diagnose.HeldByPauseDemote},
+		{c.Remove, diagnose.HeldByPauseRemove}, {[]cluster.NodeID{c.Lead}, diagnose.HeldByPauseLead},
+	} {
 		for _, id := range part.ids {
 			if m, ok := find(v.Members, id); ok {
-				why = append(why, v.about(m, codeHeldByPause+part.key))
+				why = append(why, about(m, part.why(v.label(m), v.Paused)))
 			}
 		}
 	}

@@ -54,8 +54,8 @@ func TestPlanIsSafe(t *testing.T) {
 			s = apply(s, c)
 		}
 	}
-	for _, code := range []string{codePromoting, codeDemoting, codeDemotingDead, codeReplacing, codeSwapping, codeSpreading, codeRemovingWiped, codeRemovingDead,
-		codeStuckVoter, codeExpired, codeLeaderZone, codeKeptForFloor, codeZoneHalf, codeSpreadQuorum, codeReplacesLiving, codeRemovalWaits, codeLeaderZoneWaits, codeLeaderZoneEmpty} {
+	for _, code := range []string{event.CodePromoting, event.CodeDemoting, event.CodeDemotingDead, event.CodeReplacingDead, event.CodeSwappingWiped, event.CodeSpreadingZones, event.CodeRemovingWiped, event.CodeRemovingDead,
+		event.CodeVoterStuck, event.CodeLearnerExpired, event.CodeLeaderZone, event.CodeKeptForFloor, event.CodeZoneHasHalf, event.CodeSpreadWouldLoseQuorum, event.CodeReplacesLiving, event.CodeRemovalWaits, event.CodeLeaderZoneWaits, event.CodeLeaderZoneEmpty} {
 		if kinds[code] == 0 {
 			t.Errorf("%s never came: the test tries too little", code)
 		}
@@ -111,7 +111,9 @@ func lopsided(v view, why Why) string {
 	if n < 3 || !half(v.voters) || n < v.target && coming {
 		return ""
 	}
-	if countActive(v.voters)-1 < majority(n) && slices.ContainsFunc(why, func(r event.Reason) bool { return r.Code == codeSpreadQuorum || r.Code == codeQuorum }) {
+	if countActive(v.voters)-1 < majority(n) && slices.ContainsFunc(why, func(r event.Reason) bool {
+		return r.Code == event.CodeSpreadWouldLoseQuorum || r.Code == event.CodeWouldLoseQuorum
+	}) {
 		return ""
 	}
 	pool := slices.Concat(v.voters, v.standbys)
@@ -157,7 +159,7 @@ func TestPaused(t *testing.T) {
 		}
 		checkReasons(t, seed, s, c, why)
 		for _, m := range s.Members {
-			told := slices.ContainsFunc(why, func(r event.Reason) bool { return r.Peer == m.Member.ID && r.Code == codeHeldByPause })
+			told := slices.ContainsFunc(why, func(r event.Reason) bool { return r.Peer == m.Member.ID && r.Code == event.CodeHeldByPause })
 			if told != would.affects(m.Member.ID) {
 				t.Fatalf("seed %d: n%d: told %v of %s", seed, m.Member.ID, told, would.words())
 			}

@@ -46,15 +46,15 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	}
 	switch left := len(kept) + n; {
 	case left == 0:
-		return v.refuse(gone, codeLastVoter)
+		return refuse(gone, diagnose.LastVoter(v.label(gone)))
 	case n == 0 && !keepsQuorum(kept, 0):
-		return v.refuse(gone, codeQuorum+":remove", "active", countActive(kept), "voters", len(kept))
+		return refuse(gone, diagnose.WouldLoseQuorumRemove(v.label(gone), countActive(kept), len(kept)))
 	case left == 1 && len(v.voters) == 2 && want > 1:
 		// A single voter is not given a second one, so the learner would be left without a
 		// vote, and writes would be acknowledged by one disk.
-		return v.refuse(gone, codeLastVoter+":second")
+		return refuse(gone, diagnose.LastVoterSecond(v.label(gone)))
 	case left < min(v.minVoters, len(v.voters)):
-		return v.refuse(gone, codeBelowFloor, "left", left)
+		return refuse(gone, diagnose.BelowFloor(v.label(gone), left, len(v.voters), v.minVoters))
 	}
 	promoted := countZoneVotes(kept).pickPromoted(ready, n)
 	return Change{Promote: ids(promoted), Remove: []cluster.NodeID{gone.Member.ID}}, nil
@@ -75,9 +75,9 @@ func (v *view) findForChange(id cluster.NodeID) (MemberState, *event.Reason) {
 	m, ok := find(slices.Concat(v.voters, v.learners), id)
 	switch {
 	case slices.Contains(v.Removed, id):
-		return m, diagnose.Refused(id, codeRemoved)
+		return m, new(diagnose.About(id, "", diagnose.AlreadyRemoved(id)))
 	case !ok:
-		return m, diagnose.Refused(id, codeUnknown)
+		return m, new(diagnose.About(id, "", diagnose.UnknownMember(id)))
 	}
 	r := v.blocker()
 	if r != nil {

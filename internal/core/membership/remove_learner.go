@@ -1,12 +1,19 @@
 package membership
 
+import (
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
 // removeUnseen removes learners that have not responded since they were added, once
 // join-expiry has passed.
 func (v *view) removeUnseen() (Change, Why) {
 	gone := where(v.learners, func(m MemberState) bool {
 		return m.Unseen && !m.Active && v.policy.LearnerExpiryTicks > 0 && m.SilentTicks >= v.policy.LearnerExpiryTicks
 	})
-	return Change{Remove: ids(gone)}, v.reasons(gone, codeExpired)
+	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {
+		return diagnose.LearnerExpired(v.label(m), v.span(m.SilentTicks))
+	})
 }
 
 // removeDead removes learners that have been silent for too long, if there are
@@ -22,7 +29,9 @@ func (v *view) removeDead() (Change, Why) {
 			gone = append(gone, m)
 		}
 	}
-	return Change{Remove: ids(gone)}, v.reasons(gone, codeRemovingDead)
+	return Change{Remove: ids(gone)}, aboutEach(gone, func(m MemberState) event.Reason {
+		return diagnose.RemovingDead(v.label(m), v.absence(m))
+	})
 }
 
 func (v *view) silentTooLong(m MemberState) bool {

@@ -1,5 +1,10 @@
 package membership
 
+import (
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
 // isDead reports whether a voter has been silent for so long that a learner should
 // replace it. A leader with a stalled disk is never dead: it can be demoted only after
 // it has transferred leadership.
@@ -64,17 +69,16 @@ func (v *view) demoteDead() (Change, Why) {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickDemoted(dead, v.Leader, n)
-	return Change{Demote: ids(chosen)}, v.reasons(chosen, codeDemotingDead)
+	return Change{Demote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
+		return diagnose.DemotingDead(v.label(m), v.absence(m))
+	})
 }
 
 // whySwap explains why a learner replaces a voter, with one reason for each of them.
 func (v *view) whySwap(s swap) Why {
-	code := codeReplacing
+	in, out := v.label(s.in), v.label(s.out)
 	if wiped(s.out, s.in) {
-		code = codeSwapping
+		return Why{about(s.in, diagnose.SwappingWiped(in, out)), about(s.out, diagnose.SwappingWipedOut(out, in))}
 	}
-	return Why{
-		v.about(s.in, code, "other", label(v.Members, s.out)),
-		v.about(s.out, code+":out", "other", label(v.Members, s.in)),
-	}
+	return Why{about(s.in, diagnose.ReplacingDead(in, out)), about(s.out, diagnose.ReplacingDeadOut(out, v.absence(s.out), in))}
 }

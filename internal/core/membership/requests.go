@@ -32,28 +32,27 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	case r != nil:
 		return Change{}, r
 	case m.Member.Role == cluster.Voter:
-		return v.refuse(m, codeNotLearner)
+		return refuse(m, diagnose.NotLearner(v.label(m)))
 	case requested:
-		return v.refuse(m, codeNotLearner+":wanted")
+		return refuse(m, diagnose.NotLearnerWanted(v.label(m)))
 	}
 	c, _ := v.nextChange()
 	if slices.Contains(c.Promote, id) {
 		return c, nil
 	}
-	code := v.promotionBlocker(m)
-	if code == "" {
-		if code = v.learnerCode(m, Change{}); code != codeQuorum && !strings.HasPrefix(code, codeReplacesLiving) {
-			return Change{}, nil
-		}
+	if v.promotionBlocker(m) != "" {
+		return refuse(m, v.whyNotReady(m))
 	}
-	why := v.reason(m, code)
-	return Change{}, &why
+	if why := v.whyLearner(m, Change{}); why.Code == event.CodeWouldLoseQuorum || why.Code == event.CodeReplacesLiving {
+		return refuse(m, why)
+	}
+	return Change{}, nil
 }
 
 // NotJoined returns the reason for refusing to promote a member that an operator has
 // announced, but whose node has not joined yet.
 func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {
-	return diagnose.Refused(id, codeNotThere, "addresses", strings.Join(a.Addrs(), " or "))
+	return new(diagnose.About(id, "", diagnose.NotThere(strings.Join(a.Addrs(), " or "))))
 }
 
 // PlanStandDown returns the change that demotes a voter that is about to stop, and
@@ -72,13 +71,13 @@ func PlanStandDown(s State, p Policy, id cluster.NodeID) (Change, *event.Reason)
 	kept := without(v.voters, []MemberState{m})
 	switch {
 	case m.Member.Role != cluster.Voter:
-		return v.refuse(m, codeNotVoter)
+		return refuse(m, diagnose.NotVoter(v.label(m)))
 	case id == v.Leader:
-		return v.refuse(m, codeIsLeader)
+		return refuse(m, diagnose.IsLeader(v.label(m)))
 	case len(v.standbys) == 0:
-		return v.refuse(m, codeNoStandby+":stop")
+		return refuse(m, diagnose.NoStandbyStop(v.label(m), name(m)))
 	case !keepsQuorum(kept, 1):
-		return v.refuse(m, codeQuorum+":stop", "active", countActive(kept))
+		return refuse(m, diagnose.WouldLoseQuorumStop(v.label(m), countActive(kept), len(v.voters)))
 	}
 	return Change{Promote: ids(countZoneVotes(kept).pickPromoted(v.standbys, 1)), Demote: []cluster.NodeID{id}}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 )
 
 // State is the state of the cluster as its leader sees it.
@@ -88,17 +89,17 @@ func countMembers(ms []MemberState) int {
 func (v *view) promotionBlocker(m MemberState) string {
 	switch {
 	case !m.Active:
-		return codeNotActive
+		return event.CodeNotActive
 	case m.Stopping:
-		return codeStopping
+		return event.CodeStopping
 	case m.Snapshotting:
-		return codeSnapshotting
+		return event.CodeReceivingSnapshot
 	case !m.CaughtUp:
-		return codeCatchingUp
+		return event.CodeCatchingUp
 	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m):
-		return codeNotStable
+		return event.CodeNotStable
 	case m.Member.Wanted == cluster.Learner:
-		return codeAnnounced
+		return event.CodeAnnouncedLearner
 	}
 	return ""
 }

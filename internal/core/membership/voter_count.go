@@ -1,5 +1,10 @@
 package membership
 
+import (
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+)
+
 // promoteMissing promotes learners if there are fewer voters than desired: two at
 // once, or one if the number of voters is even.
 func (v *view) promoteMissing() (Change, Why) {
@@ -8,7 +13,9 @@ func (v *view) promoteMissing() (Change, Why) {
 		return Change{}, nil
 	}
 	chosen := countZoneVotes(v.voters).pickPromoted(v.standbys, n)
-	return Change{Promote: ids(chosen)}, v.reasons(chosen, codePromoting)
+	return Change{Promote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
+		return diagnose.Promoting(v.label(m), len(v.voters), v.target)
+	})
 }
 
 // promotionStep returns how many learners to promote at once, so that the number
@@ -39,5 +46,7 @@ func (v *view) demoteSurplus() (Change, Why) {
 	}
 	left := max(v.target, v.minVoters+1-v.minVoters%2) // odd
 	chosen := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, len(v.voters)-left)
-	return Change{Demote: ids(chosen)}, v.reasons(chosen, codeDemoting)
+	return Change{Demote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
+		return diagnose.Demoting(v.label(m), len(v.voters), v.target)
+	})
 }

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"time"
 
@@ -10,87 +11,24 @@ import (
 	"github.com/musterhq/muster/internal/diagnose"
 )
 
-// Codes of reasons. They are stable.
-const (
-	codeNoLeader    = "no_leader"
-	codePending     = "change_pending"
-	codePaused      = "paused"
-	codeHeldByPause = "held_by_pause"
-	codeNoQuorum    = "no_quorum"
-
-	// Why a learner is not promoted.
-	codeStandby        = "standby"
-	codeNeedsMember    = "needs_member"
-	codeNeedsPair      = "needs_pair"
-	codeNext           = "next"
-	codeNotActive      = "not_active"
-	codeStopping       = "stopping"
-	codeNotStable      = "not_stable"
-	codeCatchingUp     = "catching_up"
-	codeSnapshotting   = "receiving_snapshot"
-	codeQuorum         = "would_lose_quorum"
-	codeSpreadQuorum   = "spread_would_lose_quorum"
-	codeReplacesLiving = "replaces_living"
-	codeAnnounced      = "announced_learner"
-
-	// Why a learner that is gone is not removed.
-	codeRemovalWaits = "removal_waits"
-
-	// Problems of voters.
-	codeSilentVoter  = "voter_silent"
-	codeStalledVoter = "voter_stalled"
-	codeStuckVoter   = "voter_stuck"
-	codeWiped        = "voter_wiped"
-	codeNoStandby    = "no_standby"
-	codeKeptForFloor = "kept_for_floor"
-	codeZoneHalf     = "zone_has_half"
-
-	// Why the leader is not in a preferred zone.
-	codeLeaderZoneWaits = "leader_zone_waits"
-	codeLeaderZoneEmpty = "leader_zone_empty"
-
-	// Why a change is made.
-	codePromoting     = "promoting"
-	codeDemoting      = "demoting"
-	codeDemotingDead  = "demoting_dead"
-	codeReplacing     = "replacing_dead"
-	codeSwapping      = "swapping_wiped"
-	codeSpreading     = "spreading_zones"
-	codeRemovingWiped = "removing_wiped"
-	codeRemovingDead  = "removing_dead"
-	codeExpired       = "learner_expired"
-	codeLeaderZone    = "leader_zone"
-	codeAskedFor      = "asked_for"
-
-	// Why a requested change is refused.
-	codeUnknown    = "unknown_member"
-	codeRemoved    = "already_removed"
-	codeLastVoter  = "last_voter"
-	codeBelowFloor = "below_floor"
-	codeNotVoter   = "not_voter"
-	codeNotLearner = "not_learner"
-	codeNotThere   = "not_there"
-	codeIsLeader   = "is_leader"
-)
-
 // whyUnchanged returns the reasons about members that the change c doesn't affect: why each
 // learner is not promoted, and which voters have a problem.
 func (v *view) whyUnchanged(c Change) Why {
 	var why Why
 	for _, m := range v.learners {
 		if !c.affects(m.Member.ID) {
-			why = append(why, v.reason(m, v.learnerCode(m, c)))
+			why = append(why, about(m, v.whyLearner(m, c)))
 		}
 	}
 	surplus := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, v.keptForMinimum())
 	for _, m := range v.voters {
 		_, extra := find(surplus, m.Member.ID)
-		switch code := v.voterCode(m); {
+		switch {
 		case c.affects(m.Member.ID):
-		case code != "":
-			why = append(why, v.reason(m, code))
+		case !m.Active || m.Stalled:
+			why = append(why, about(m, v.whyUnhealthy(m)))
 		case extra && len(c.Demote) == 0:
-			why = append(why, v.reason(m, codeKeptForFloor))
+			why = append(why, about(m, diagnose.KeptForFloor(v.label(m), v.target, v.minVoters)))
 		}
 	}
 	if c.Empty() {
@@ -99,56 +37,79 @@ func (v *view) whyUnchanged(c Change) Why {
 	return why
 }
 
-// learnerCode returns the code of the reason why m is still a learner after the change c.
-func (v *view) learnerCode(m MemberState, c Change) string {
+// whyLearner returns the reason why m is still a learner after the change c.
+func (v *view) whyLearner(m MemberState, c Change) event.Reason {
 	tooFew, paired := len(v.voters) < v.target, v.blockedByPair(m, 0)
 	unready, keptLearner := v.promotionBlocker(m), m.Member.Wanted == cluster.Learner
-	_, partnerActive := v.activePartner(m)
-	switch {
+	partner, partnerActive := v.activePartner(m)
+	switch who := v.label(m); {
 	case partnerActive:
-		return codeReplacesLiving
+		return diagnose.ReplacesLiving(who, partner.Member.ID, m.Member.ID)
 	case v.silentTooLong(m):
-		return codeRemovalWaits
-	case !m.Active:
-		return codeNotActive
-	case unready == codeAnnounced, keptLearner && !tooFew && !paired:
-		return codeAnnounced
+		return diagnose.RemovalWaits(who, v.absence(m), v.neededFor(m), restartAdvice(m), v.nameOrID(m))
+	case !m.Active, unready == event.CodeAnnouncedLearner:
+		return v.whyNotReady(m)
+	case keptLearner && !tooFew && !paired:
+		return diagnose.AnnouncedLearner(who, v.nameOrID(m))
 	case unready != "" && (tooFew || paired || len(v.dead()) > len(c.Demote)):
-		return unready
+		return v.whyNotReady(m)
 	case paired && v.awaitsDeadAfter(m):
-		return codeReplacesLiving + ":silent"
+		return diagnose.ReplacesLivingSilent(who, m.Member.Replaces)
 	case paired, tooFew && !c.Empty() && v.target-len(v.voters) > len(c.Promote):
-		return codeNext
+		return diagnose.Next(who)
 	case tooFew && c.Empty() && !keepsQuorum(v.voters, v.promotionStep()):
-		return codeQuorum
+		return diagnose.WouldLoseQuorum(who, countActive(v.voters), len(v.voters), v.votersToStart())
 	case tooFew && c.Empty():
-		return codeNeedsPair
+		return diagnose.NeedsPair(who)
 	case len(v.voters) < 3 && v.policy.TargetVoters >= 3 && v.target < 3:
-		return codeNeedsMember
+		return diagnose.NeedsMember(who)
 	case c.Empty() && v.improvesZones(m):
-		return codeSpreadQuorum
+		return diagnose.SpreadWouldLoseQuorum(who, countActive(v.voters), len(v.voters), v.votersToStart())
 	}
-	return codeStandby
+	return diagnose.Standby(v.label(m), v.memberCount, max(len(v.voters), v.target))
 }
 
-// voterCode returns the code of the problem that the voter m has, or "".
-func (v *view) voterCode(m MemberState) string {
-	_, replaced := v.replacementOf(m)
-	switch {
-	case m.Active && !m.Stalled:
-		return ""
-	case m.Active:
-		return codeStalledVoter
-	case replaced:
-		return codeWiped
-	case v.isDead(m):
-		return codeNoStandby
-	case m.Stalled:
-		return codeStalledVoter
-	case m.Stuck:
-		return codeStuckVoter
+// whyNotReady explains the promotionBlocker of the learner m, which must have one.
+func (v *view) whyNotReady(m MemberState) event.Reason {
+	namesake, shared := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
+	switch who, code := v.label(m), v.promotionBlocker(m); {
+	case code == event.CodeStopping:
+		return diagnose.Stopping(who)
+	case code == event.CodeReceivingSnapshot:
+		return diagnose.ReceivingSnapshot(who)
+	case code == event.CodeCatchingUp:
+		return diagnose.CatchingUp(who, v.LastIndex-min(m.Match, v.LastIndex), v.LastIndex)
+	case code == event.CodeNotStable && m.Stalled:
+		return diagnose.NotStableSlow(who, name(m))
+	case code == event.CodeNotStable:
+		return diagnose.NotStable(who, v.span(m.ActiveTicks), v.span(v.policy.StabilityTicks))
+	case code == event.CodeAnnouncedLearner:
+		return diagnose.AnnouncedLearner(who, v.nameOrID(m))
+	case shared: // from here on, m does not respond
+		return diagnose.NotActiveReplaced(who, v.absence(m), namesake.Member.PeerAddr, m.Member.ID)
+	case m.Unseen && v.policy.LearnerExpiryTicks > 0:
+		return diagnose.NotActiveNew(who, v.span(v.policy.LearnerExpiryTicks), restartAdvice(m), v.nameOrID(m))
+	case v.policy.RemoveTicks > 0:
+		return diagnose.NotActiveOld(who, v.absence(m), v.span(v.policy.RemoveTicks), restartAdvice(m), v.nameOrID(m))
 	}
-	return codeSilentVoter
+	return diagnose.NotActive(v.label(m), v.absence(m), restartAdvice(m), v.nameOrID(m))
+}
+
+// whyUnhealthy returns the reason for the voter m, which does not respond or has a stalled disk.
+func (v *view) whyUnhealthy(m MemberState) event.Reason {
+	switch successor, replaced := v.replacementOf(m); {
+	case m.Active:
+		return diagnose.VoterStalledSlow(v.label(m), name(m))
+	case replaced:
+		return diagnose.VoterWiped(v.label(m), name(m), successor.Member.ID)
+	case v.isDead(m):
+		return diagnose.NoStandby(v.label(m), v.absence(m), restartAdvice(m), v.removalAdvice(m))
+	case m.Stalled:
+		return diagnose.VoterStalled(v.label(m), v.absence(m), v.substitute(m), restartAdvice(m), v.removalAdvice(m))
+	case m.Stuck:
+		return diagnose.VoterStuck(v.label(m), v.span(m.SilentTicks), v.substitute(m), restartAdvice(m))
+	}
+	return diagnose.VoterSilent(v.label(m), v.absence(m), v.substitute(m), restartAdvice(m), v.removalAdvice(m))
 }
 
 // keptForMinimum returns how many voters above the target are kept only because of the minimum
@@ -166,7 +127,7 @@ func (v *view) whyZoneHasHalf() Why {
 	if z == "" {
 		return nil
 	}
-	return Why{diagnose.Reason(codeZoneHalf, "zone", "zone "+z, "count", n, "voters", len(v.voters))}
+	return Why{diagnose.ZoneHasHalf("zone "+z, n, len(v.voters))}
 }
 
 // whyLeaderZone returns the reasons why the leader is not in the most preferred zone.
@@ -174,63 +135,66 @@ func (v *view) whyLeaderZone() Why {
 	var why Why
 	better := v.votersInBetterZones()
 	for _, m := range better {
-		if code := v.leadershipBlocker(m); code != "" {
-			why = append(why, v.leaderZoneWaits(m, code))
+		if blocker := v.leadershipBlocker(m); blocker != "" {
+			why = append(why, about(m, diagnose.LeaderZoneWaits(v.label(m), zoneText(m), blocker, name(m))))
 		}
 	}
-	if len(better) == 0 && len(v.policy.LeaderZones) > 0 && v.zoneRank(v.leader()) > 0 {
-		why = append(why, v.reason(v.leader(), codeLeaderZoneEmpty))
+	if m := v.leader(); len(better) == 0 && len(v.policy.LeaderZones) > 0 && v.zoneRank(m) > 0 {
+		preferred := strings.Join(v.policy.LeaderZones[:v.zoneRank(m)], " or ")
+		why = append(why, about(m, diagnose.LeaderZoneEmpty(v.label(m), zoneText(m), preferred)))
 	}
 	return why
 }
 
-// reasons returns a reason with the given code for each member.
-func (v *view) reasons(ms []MemberState, code string) Why {
-	var why Why
+// whyNoQuorum returns the reason that too few voters respond.
+func (v *view) whyNoQuorum() event.Reason {
+	return diagnose.NoQuorum(countActive(v.voters), len(v.voters), v.votersToStart())
+}
+
+// about returns r as a reason that concerns m.
+func about(m MemberState, r event.Reason) event.Reason {
+	return diagnose.About(m.Member.ID, m.Member.PeerAddr, r)
+}
+
+// aboutEach returns the result of explain for each member.
+func aboutEach(ms []MemberState, explain func(MemberState) event.Reason) (why Why) {
 	for _, m := range ms {
-		why = append(why, v.reason(m, code))
+		why = append(why, about(m, explain(m)))
 	}
 	return why
 }
 
-// reason returns the reason with the given code for member m.
-func (v *view) reason(m MemberState, code string) event.Reason {
-	other, _ := v.replacementOf(m)
-	switch code {
-	case codeNotActive:
-		namesake, shared := first(v.Members, func(o MemberState) bool { return replaces(o, m) })
-		switch {
-		case shared:
-			return v.about(m, code+":replaced", "ID", m.Member.ID, "other addr", namesake.Member.PeerAddr)
-		case m.Unseen && v.policy.LearnerExpiryTicks > 0:
-			code += ":new"
-		case v.policy.RemoveTicks > 0:
-			code += ":old"
-		}
-	case codeNotStable, codeStalledVoter:
-		if m.Stalled && m.Active {
-			code += ":slow"
-		}
-	case codeReplacesLiving:
-		other, _ = v.activePartner(m)
-	case codeReplacesLiving + ":silent":
-		other, _ = find(v.Members, m.Member.Replaces)
-	case codeLeaderZoneEmpty:
-		return v.about(m, code, "preferred", strings.Join(v.policy.LeaderZones[:v.zoneRank(m)], " or "))
+// refuse returns an empty change, and r as the reason why a request about m is refused.
+func refuse(m MemberState, r event.Reason) (Change, *event.Reason) { return Change{}, new(about(m, r)) }
+
+// absence returns the phrase that says in what way m is inactive, and for how long.
+func (v *view) absence(m MemberState) string {
+	switch {
+	case m.Stalled:
+		return "has had a stalled disk for " + v.span(m.SilentTicks)
+	case m.Stuck:
+		return "has stored no log entry for " + v.span(m.SilentTicks)
 	}
-	return v.about(m, code, "ID", m.Member.ID, "other ID", other.Member.ID,
-		"a learner replaces it or not", v.substitute(m), "why it is still needed", v.neededFor(m),
-		"or remove it", v.removalAdvice(m))
+	return "has not responded for " + v.span(m.SilentTicks)
 }
 
-// removalAdvice returns the phrase that says how to remove m if it is gone for good.
-func (v *view) removalAdvice(m MemberState) diagnose.Part {
-	if m.Member.Role == cluster.Voter && !m.Active {
-		if _, refused := v.removeVoter(m); refused != nil {
-			return "remove:after_adding"
-		}
+// restartAdvice returns how to make m active again.
+func restartAdvice(m MemberState) diagnose.Advice {
+	switch {
+	case m.Stalled:
+		return diagnose.RepairDisk(name(m))
+	case m.Stuck:
+		return diagnose.RepairStuck(name(m))
 	}
-	return "remove:now"
+	return diagnose.StartAgain
+}
+
+// removalAdvice returns how to remove the inactive voter m if it is gone for good.
+func (v *view) removalAdvice(m MemberState) diagnose.Advice {
+	if _, refused := v.removeVoter(m); refused != nil {
+		return diagnose.RemoveAfterAdding(v.nameOrID(m))
+	}
+	return diagnose.RemoveNow(v.nameOrID(m))
 }
 
 // nameOrID returns the argument that selects m in a command: its name, or its ID if another
@@ -243,101 +207,52 @@ func (v *view) nameOrID(m MemberState) string {
 	return name(m)
 }
 
-// about fills in a message template like [diagnose.Reason]. It adds placeholder values that
-// describe member m and the cluster.
-func (v *view) about(m MemberState, key string, facts ...any) event.Reason {
-	absent, again := diagnose.Part("absent:silent"), diagnose.Part("again:start")
-	if m.Stalled {
-		absent, again = "absent:stalled", "again:repair"
-	} else if m.Stuck {
-		absent, again = "absent:stuck", "again:stuck"
-	}
-	facts = append(facts, v.facts()...)
-	return diagnose.About(m.Member.ID, m.Member.PeerAddr, key, append(facts, "name or ID", v.nameOrID(m),
-		"member", label(v.Members, m), "name", name(m), "zone", zoneText(m), "behind", v.LastIndex-min(m.Match, v.LastIndex), "last", v.LastIndex,
-		"does not respond", absent, "start it again", again, "silent", v.span(m.SilentTicks), "active time", v.span(m.ActiveTicks))...)
-}
-
-// facts returns name-value pairs that describe the cluster and its policy, for filling
-// in message templates.
-func (v *view) facts() []any {
-	start, down := v.votersToStart()
-	return []any{
-		"voters", len(v.voters), "active", countActive(v.voters), "target", v.target, "enough", max(len(v.voters), v.target),
-		"min", v.minVoters, "members", v.memberCount, "leader zone", zoneText(v.leader()), "start the missing voters", start, "down", down, "cause", v.Paused,
-		"stability", v.span(v.policy.StabilityTicks), "expiry", v.span(v.policy.LearnerExpiryTicks),
-		"dead after", v.span(v.policy.DeadTicks), "remove after", v.span(v.policy.RemoveTicks),
-	}
-}
-
-// refuse returns an empty change and an explanation of why a request concerning m is
-// refused. The other arguments select and fill in a message template; see
-// [diagnose.Reason].
-func (v *view) refuse(m MemberState, key string, facts ...any) (Change, *event.Reason) {
-	r := v.about(m, key, facts...)
-	return Change{}, &r
-}
-
 // neededFor returns why a learner that has been silent for long is not removed.
-func (v *view) neededFor(m MemberState) diagnose.Part {
+func (v *view) neededFor(m MemberState) string {
 	switch n := len(v.voters); {
 	case n < v.target:
-		return "needed:voters"
+		return fmt.Sprintf("there are only %d of %s", n, event.Count(v.target, "voter"))
 	case countActive(v.voters) < n:
-		return "needed:silent"
+		return fmt.Sprintf("only %d of %s respond", countActive(v.voters), event.Count(n, "voter"))
 	case v.neededForTarget([]MemberState{m}):
-		return "needed:odd"
+		return "without it there would be too many voters"
 	}
-	return "needed:later"
+	return "other changes are made first"
 }
 
 // substitute returns the phrase that says whether a learner will replace the silent voter m.
-func (v *view) substitute(m MemberState) diagnose.Part {
+func (v *view) substitute(m MemberState) string {
 	switch {
 	case len(v.substitutes(m)) == 0:
-		return "substitute:none"
+		return "no learner is ready to take its place"
 	case v.policy.DeadTicks <= 0:
-		return "substitute:never"
+		return "no learner takes its place by itself, because dead-after is never"
 	}
-	return "substitute:later"
+	return "a learner takes its place after " + v.span(v.policy.DeadTicks)
 }
 
-// votersToStart returns advice for the operator about unresponsive voters, and the
-// names of the voters concerned. It covers only the first nonempty group of these
-// three: voters that are down, voters with a stalled disk, voters with a wiped disk.
-func (v *view) votersToStart() (diagnose.Part, []string) {
-	names := map[diagnose.Part][]string{}
+// votersToStart returns advice about unresponsive voters. It covers only the first nonempty
+// group of these three: voters that are down, voters with a stalled disk, voters with a wiped disk.
+func (v *view) votersToStart() diagnose.Advice {
+	var down, stalled, wiped []string
 	for _, m := range v.voters {
-		_, replaced := v.replacementOf(m)
-		switch {
+		switch _, replaced := v.replacementOf(m); {
 		case m.Active:
 		case replaced:
-			names["start:wiped"] = append(names["start:wiped"], name(m))
+			wiped = append(wiped, name(m))
 		case m.Stalled:
-			names["start:stalled"] = append(names["start:stalled"], name(m))
+			stalled = append(stalled, name(m))
 		default:
-			names["start:down"] = append(names["start:down"], name(m))
+			down = append(down, name(m))
 		}
 	}
-	for _, what := range []diagnose.Part{"start:down", "start:stalled"} {
-		if len(names[what]) > 0 {
-			return what, names[what]
-		}
-	}
-	return "start:wiped", names["start:wiped"]
-}
-
-// leaderZoneWaits returns the reason why a voter in a better zone doesn't lead
-// yet.
-func (v *view) leaderZoneWaits(m MemberState, code string) event.Reason {
-	blocker := diagnose.Part("blocker:" + code)
 	switch {
-	case code == codeNotStable && m.Stalled:
-		blocker = "blocker:slow"
-	case code == codeNotStable && m.ApplyStalled:
-		blocker = "blocker:machine"
+	case len(down) > 0:
+		return diagnose.StartVoters(down)
+	case len(stalled) > 0:
+		return diagnose.RepairVoters(stalled)
 	}
-	return v.about(m, codeLeaderZoneWaits, "is not ready", blocker)
+	return diagnose.AwaitVoters(wiped)
 }
 
 func zoneText(m MemberState) string {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 // spreadZones demotes a voter in a zone with many voters, and promotes a learner in a
@@ -16,8 +17,8 @@ func (v *view) spreadZones() (Change, Why) {
 	}
 	votes := countZoneVotes(v.voters)[zone(s.out)]
 	return Change{Promote: []cluster.NodeID{s.in.Member.ID}, Demote: []cluster.NodeID{s.out.Member.ID}}, Why{
-		v.about(s.in, codeSpreading, "other", name(s.out), "crowded zone", zoneText(s.out), "count", votes),
-		v.about(s.out, codeSpreading+":out", "other", name(s.in), "crowded zone", zoneText(s.out), "count", votes),
+		about(s.in, diagnose.SpreadingZones(v.label(s.in), name(s.out), zoneText(s.out), votes, len(v.voters))),
+		about(s.out, diagnose.SpreadingZonesOut(v.label(s.out), zoneText(s.out), votes, len(v.voters), name(s.in))),
 	}
 }
 

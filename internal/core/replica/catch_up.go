@@ -132,12 +132,12 @@ func (r *Replica) whyNotPlanned() []event.Reason {
 			continue
 		}
 		switch out[i].Code {
-		case "catching_up":
+		case event.CodeCatchingUp:
 			if progress == nil {
 				progress = r.progress()
 			}
 			out[i].Text += r.describeCatchUp(progress[out[i].Peer].Match, c)
-		case "not_stable", "not_active":
+		case event.CodeNotStable, event.CodeNotActive:
 			if c.disconnects > 0 {
 				out[i].Text += fmt.Sprintf("; it has stopped responding %s in this term, last %s ago", times(c.disconnects), event.Span(r.millis(r.tick-c.disconnected)))
 			}

@@ -39,7 +39,7 @@ func (r *Replica) Change(token uint64, c wire.Change) {
 		return
 	}
 	if r.termStart == 0 {
-		r.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: "not_leader", Reason: "this member does not lead"})
+		r.reply(token, wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader, Reason: "this member does not lead"})
 		return
 	}
 	q := &r.changes
@@ -263,7 +263,7 @@ func (r *Replica) joint() bool { return len(r.conf.GetVotersOutgoing()) > 0 }
 func (r *Replica) abandonChanges() {
 	q := &r.changes
 	for i, c := range q.queue {
-		reply := wire.ChangeReply{Status: wire.ChangePending, Code: "not_leader", Reason: "leadership was lost before the change was proposed"}
+		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader, Reason: "leadership was lost before the change was proposed"}
 		if i == 0 && q.index > 0 {
 			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leadership_lost", Reason: "leadership was lost before the change was decided"}
 		}
@@ -285,7 +285,7 @@ func (r *Replica) reply(token uint64, reply wire.ChangeReply) {
 
 func outcomeReply(o cluster.Outcome) wire.ChangeReply {
 	if o.Refused != "" {
-		return wire.ChangeReply{Status: wire.ChangeRefused, Index: o.Index, Code: "invalid", Reason: o.Refused}
+		return wire.ChangeReply{Status: wire.ChangeRefused, Index: o.Index, Code: event.CodeInvalid, Reason: o.Refused}
 	}
 	return wire.ChangeReply{Status: wire.ChangeApplied, Index: o.Index}
 }

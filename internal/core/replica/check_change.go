@@ -5,15 +5,8 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
-)
-
-// Codes with which a change is refused. They are stable.
-const (
-	refusedAddrTaken = "peer_addr_taken" // another member has the address, or is announced there
-	refusedIDTaken   = "id_taken"        // the ID that was drawn for an announced member is in use
-	refusedUnknown   = "unknown_member"
-	refusedInvalid   = "invalid"
 )
 
 // check returns why a change can't be applied to the membership m, as a code and a
@@ -24,27 +17,27 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		return checkRequirement(m, c)
 	}
 	if (len(c.Steps) == 0) == (len(c.Policy) == 0) {
-		return refusedInvalid, "a change has either steps or settings of the policy"
+		return event.CodeInvalid, "a change has either steps or settings of the policy"
 	}
 	if len(c.Policy) > 0 {
 		if _, err := m.Policy.Edited(c.Policy); err != nil {
-			return refusedInvalid, err.Error()
+			return event.CodeInvalid, err.Error()
 		}
 		if _, ok := c.Policy["join"]; ok && !m.Features.Has(wire.FeatureJoinPolicy) {
-			return refusedInvalid, "the setting join needs a newer release on every member"
+			return event.CodeInvalid, "the setting join needs a newer release on every member"
 		}
 		return "", ""
 	}
 	voters := len(m.Voters())
 	for i, s := range c.Steps {
 		if slices.ContainsFunc(c.Steps[:i], func(o wire.Step) bool { return o.Member.ID == s.Member.ID }) {
-			return refusedInvalid, fmt.Sprintf("two steps for member %s", s.Member.ID)
+			return event.CodeInvalid, fmt.Sprintf("two steps for member %s", s.Member.ID)
 		}
 		if code, why = checkStep(m, s); why != "" {
 			return code, why
 		}
 		if why = nameTaken(m, c, s); why != "" {
-			return refusedInvalid, why
+			return event.CodeInvalid, why
 		}
 		have, _ := m.Member(s.Member.ID)
 		switch {
@@ -55,7 +48,7 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 		}
 	}
 	if voters == 0 {
-		return refusedInvalid, "the last voter can't be removed or demoted"
+		return event.CodeInvalid, "the last voter can't be removed or demoted"
 	}
 	return "", ""
 }
@@ -70,17 +63,17 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	switch s.Op {
 	case wire.OpAnnounce:
 		if known || announced || removed || id == 0 {
-			return refusedIDTaken, fmt.Sprintf("the ID %s is in use", id)
+			return event.CodeIDTaken, fmt.Sprintf("the ID %s is in use", id)
 		}
 		return checkAddrs(m, s, false)
 	case wire.OpReaddress:
 		if !isMember && !announced {
-			return refusedUnknown, unknown
+			return event.CodeUnknownMember, unknown
 		}
 		return checkAddrs(m, s, isMember)
 	case wire.OpWithdraw:
 		if !announced {
-			return refusedUnknown, fmt.Sprintf("no announced member has the ID %s", id)
+			return event.CodeUnknownMember, fmt.Sprintf("no announced member has the ID %s", id)
 		}
 		return "", ""
 	}
@@ -101,19 +94,19 @@ func checkStep(m *cluster.Membership, s wire.Step) (code, why string) {
 	default:
 		return "", ""
 	}
-	return refusedInvalid, why
+	return event.CodeInvalid, why
 }
 
 func checkAddrs(m *cluster.Membership, s wire.Step, isMember bool) (code, why string) {
 	switch a := s.Announced; {
 	case a == nil || len(a.PeerURLs) == 0 || slices.Contains(a.Addrs(), ""):
-		return refusedInvalid, "a member needs a peer address"
+		return event.CodeInvalid, "a member needs a peer address"
 	case isMember && len(a.PeerURLs) > 1:
-		return refusedInvalid, "a member has one peer address"
+		return event.CodeInvalid, "a member has one peer address"
 	}
 	for _, addr := range s.Announced.Addrs() {
 		if other, taken := m.At(addr, s.Member.ID); taken {
-			return refusedAddrTaken, fmt.Sprintf("the peer address %s belongs to member %s", addr, other)
+			return event.CodePeerAddrTaken, fmt.Sprintf("the peer address %s belongs to member %s", addr, other)
 		}
 	}
 	return "", ""

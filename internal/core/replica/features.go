@@ -13,7 +13,7 @@ import (
 // member was added after the others were asked, and may be unable to apply the feature.
 func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
 	if len(c.Steps)+len(c.Policy) > 0 {
-		return refusedInvalid, "a change that requires a feature can't change anything else"
+		return event.CodeInvalid, "a change that requires a feature can't change anything else"
 	}
 	for _, mem := range m.Members {
 		if !slices.Contains(c.Require.RecordedBy, mem.ID) {

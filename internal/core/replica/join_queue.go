@@ -60,7 +60,7 @@ func (r *Replica) EnqueueJoin(m cluster.Member) *wire.ChangeReply {
 	}
 	reason := fmt.Sprintf("%d new members are catching up, which is the maximum; %d nodes that asked earlier come first",
 		max(newcomers, maxNewcomers), ahead-max(0, maxNewcomers-newcomers))
-	return &wire.ChangeReply{Status: wire.ChangePending, Code: "rate_limited", Reason: reason}
+	return &wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeRateLimited, Reason: reason}
 }
 
 // DequeueJoin removes a node from the queue. A node that can't be reached loses its
@@ -130,5 +130,5 @@ func (r *Replica) whyJoinsWait() []event.Reason {
 	if more := len(waiting) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	return []event.Reason{diagnose.Reason("joins_wait", "count", max(newcomers, maxNewcomers), "limit", maxNewcomers, "nodes", names)}
+	return []event.Reason{diagnose.JoinsWait(max(newcomers, maxNewcomers), names, maxNewcomers)}
 }

@@ -94,16 +94,15 @@ func (r *Replica) whyNamesakes() []event.Reason {
 			continue
 		}
 		holder, _ := r.membership.Member(n.holder)
-		key, deadTicks := "name_conflict:silent", r.policy().DeadTicks
+		addr, deadTicks := n.node.PeerAddr, r.policy().DeadTicks
+		why := diagnose.NameConflictSilent(addr, holder.Name, holder.PeerAddr, event.Span(r.millis(uint64(deadTicks))))
 		switch {
 		case holder.ID == r.cfg.Self.ID || r.peers.known[holder.ID].active(r.tick, r.cfg.ElectionTicks):
-			key = "name_conflict"
+			why = diagnose.NameConflict(addr, holder.Name, holder.PeerAddr)
 		case deadTicks == 0:
-			key = "name_conflict:never"
+			why = diagnose.NameConflictNever(addr, holder.Name, holder.PeerAddr, holder.ID)
 		}
-		out = append(out, diagnose.About(n.node.ID, n.node.PeerAddr, key,
-			"name", holder.Name, "addr", n.node.PeerAddr, "ID", holder.ID, "member addr", holder.PeerAddr,
-			"dead after", event.Span(r.millis(uint64(deadTicks)))))
+		out = append(out, diagnose.About(n.node.ID, addr, why))
 	}
 	return out
 }

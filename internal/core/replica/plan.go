@@ -122,9 +122,9 @@ func (r *Replica) tooEarlyToRefuse(why *event.Reason) bool {
 		return false
 	}
 	switch why.Code {
-	case "no_quorum", "would_lose_quorum":
+	case event.CodeNoQuorum, event.CodeWouldLoseQuorum:
 		return len(r.peers.known) < len(r.membership.Members)-1
-	case "below_floor", "last_voter":
+	case event.CodeBelowFloor, event.CodeLastVoter:
 		return len(r.conf.GetLearners()) > 0
 	}
 	return false

@@ -82,7 +82,7 @@ func (r *Replica) whyAnnounced() []event.Reason {
 		if a.Learner {
 			role = "learner"
 		}
-		out = append(out, diagnose.About(a.ID, a.Addrs()[0], "announced", "role", role, "ID", a.ID, "addresses", strings.Join(a.Addrs(), " or ")))
+		out = append(out, diagnose.About(a.ID, a.Addrs()[0], diagnose.Announced(role, strings.Join(a.Addrs(), " or "), a.ID)))
 	}
 	return out
 }

@@ -18,7 +18,7 @@ import (
 // transfer can't start. The caller learns of success by watching for a new leader.
 func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 	if r.termStart == 0 {
-		return diagnose.Refused(0, "not_leader")
+		return new(diagnose.NotLeader())
 	}
 	if to == 0 && r.transferring() {
 		return nil // another voter may have started its election already
@@ -28,9 +28,9 @@ func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 	case to == r.cfg.Self.ID:
 		return nil
 	case best.ID == 0 && to == 0:
-		return diagnose.Refused(0, "no_candidate")
+		return new(diagnose.NoCandidate())
 	case best.ID == 0:
-		return diagnose.Refused(to, "no_candidate:named")
+		return new(diagnose.About(to, "", diagnose.NoCandidateNamed(to)))
 	}
 	r.transferTo(best.ID)
 	return nil
@@ -116,7 +116,7 @@ func (r *Replica) handOverFirst(head *change, c wire.Change) (wire.Change, *wire
 	case to.ID == 0 && len(promote.Promote) > 0:
 		return r.ownChange(promote, c.Why), nil
 	case to.ID == 0 || head.handOverAt > 0 && r.tick-head.handOverAt > uint64(2*r.cfg.ElectionTicks):
-		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: "no_candidate",
+		return c, &wire.ChangeReply{Status: wire.ChangeRefused, Index: r.applied, Code: event.CodeNoCandidate,
 			Reason: "this member leads, and no other voter can take over"}
 	}
 	head.handOverAt = cmp.Or(head.handOverAt, r.tick)

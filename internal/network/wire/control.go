@@ -39,6 +39,12 @@ type Nack struct {
 	Reason string `json:"reason"` // one sentence
 }
 
+// Codes of responses that the requester acts on, besides those in package event.
+const (
+	CodeUnreachable = "unreachable" // the leader can't reach the node that asks to join
+	CodeBeingAsked  = "being_asked" // the founders that an operator calls gone are being probed
+)
+
 // Error implements error.
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
 

@@ -67,7 +67,7 @@ func (m *Member) checkApproval(node wire.Identity) *wire.JoinReply {
 	reply := &wire.JoinReply{Status: wire.JoinPending, Leader: m.cfg.Self.NodeID}
 	// A new leader may not have applied the entry that restricted joining.
 	if !m.rep.LeadsUpToDate() {
-		reply.Code, reply.Reason = "no_leader", "the leader has just changed"
+		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
 	}
 	all := m.membership()
@@ -93,19 +93,19 @@ func (m *Member) stoppedAsking(u unapproved) bool {
 
 // explainUnapproved returns the reason for which a node is not added.
 func explainUnapproved(all *cluster.Membership, node wire.Identity) event.Reason {
-	facts := []any{"name", strconv.Quote(node.Name), "addr", node.PeerAddr}
+	name := strconv.Quote(node.Name)
 	id, _ := all.At(node.PeerAddr, 0)
 	if old, ok := all.Member(id); ok {
-		return diagnose.About(node.NodeID, node.PeerAddr, "not_approved:taken", append(facts, "other name", old.Name)...)
+		return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApprovedTaken(name, node.PeerAddr, old.Name))
 	}
-	return diagnose.About(node.NodeID, node.PeerAddr, "not_approved", facts...)
+	return diagnose.About(node.NodeID, node.PeerAddr, diagnose.NotApproved(name, node.PeerAddr))
 }
 
 // whyApproval returns a reason for each node that waits for approval, or the warning that
 // any node may join.
 func (m *Member) whyApproval(all *cluster.Membership) (out []event.Reason) {
 	if m.openSinceUpgrade(all) {
-		return []event.Reason{diagnose.Reason("join_open")}
+		return []event.Reason{diagnose.JoinOpen()}
 	}
 	for _, u := range m.approvals.waiting {
 		if m.rep.LeadsUpToDate() && !m.stoppedAsking(u) && !m.mayJoin(all, u.node) {
@@ -142,7 +142,7 @@ func (m *Member) updateJoinDefault() {
 		m.saveApprovalByDefault()
 	case !m.approvals.warned && m.openSinceUpgrade(&m.view.Membership):
 		m.approvals.warned = true
-		why := diagnose.Reason("join_open")
+		why := diagnose.JoinOpen()
 		m.runtime.Warn(why.Text, errors.New(why.WayOut))
 	}
 }

@@ -29,7 +29,7 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) {
 	case leader == m.cfg.Self.NodeID:
 		m.change(c, reply)
 	case leader == 0 || c.Forwarded:
-		reply(wire.ChangeReply{Status: wire.ChangePending, Code: "no_leader", Reason: "the cluster has no leader at the moment", Leader: leader})
+		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader, Reason: "the cluster has no leader at the moment", Leader: leader})
 	default:
 		c.Forwarded = true
 		m.askLeader(wire.Request{Change: &c}, func(resp wire.Response, err error) {

@@ -148,7 +148,7 @@ func TestJudgeSays(t *testing.T) {
 			t.Errorf("%q does not say %q", r.Reason, word)
 		}
 	}
-	if out := diagnose.WayOut(r.Code, "n2"); !strings.Contains(out, "start n2 with an empty data directory") {
+	if out := string(diagnose.Fix(r.Code, "n2")); !strings.Contains(out, "start n2 with an empty data directory") {
 		t.Errorf("the way out is %q", out)
 	}
 	if r := v.CheckPeer(someone("n1", 3, "i was"), false); !strings.Contains(r.Reason, "copy") || !strings.Contains(r.Reason, "n1:1") {

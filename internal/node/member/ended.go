@@ -90,7 +90,7 @@ func (m *Member) Left(index uint64) {
 // leader's memory.
 func (m *Member) endRolledBack(reason string) {
 	next := m.state
-	next.RolledBack = reason + "; " + diagnose.WayOut(wire.RefusedRolledBack, m.cfg.Self.Name)
+	next.RolledBack = reason + "; " + string(diagnose.Fix(wire.RefusedRolledBack, m.cfg.Self.Name))
 	m.saveAndEnd(next)
 }
 
@@ -101,7 +101,7 @@ func (m *Member) endRolledBack(reason string) {
 func (m *Member) endOutdated(newer uint64, reason string) {
 	next := m.state
 	next.Newer = newer
-	next.Outdated = reason + "; " + diagnose.WayOut(wire.RefusedOldGeneration, m.cfg.Self.Name)
+	next.Outdated = reason + "; " + string(diagnose.Fix(wire.RefusedOldGeneration, m.cfg.Self.Name))
 	m.saveAndEnd(next)
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -41,7 +42,7 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 		next := m.state
 		next.Features = append(slices.Clip(next.Features), f)
 		if m.failed || !m.save(next) {
-			return wire.Response{Nack: &wire.Nack{Code: "stopped", Reason: "the node is stopping"}}
+			return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
 		}
 		m.publish()
 	}

@@ -3,6 +3,7 @@ package member
 import (
 	"errors"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 )
@@ -86,7 +87,7 @@ func (m *Member) handleFormation(peer wire.Hello, req wire.Request, reply func(w
 func (m *Member) AbandonGenesis(gone []string) error {
 	switch {
 	case m.failed:
-		return &wire.Nack{Code: "stopped", Reason: "the node is stopping"}
+		return &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}
 	case m.formation == nil:
 		return &wire.Nack{Code: "not_blank", Reason: "this node is already a member of a cluster"}
 	}

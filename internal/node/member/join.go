@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -15,7 +16,7 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	code, why := m.view.checkRun(peer)
 	switch {
 	case m.failed:
-		reply(wire.Response{Nack: &wire.Nack{Code: "stopped", Reason: "the node is stopping"}})
+		reply(wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}})
 	case code != "" && req.Probe == nil:
 		reply(wire.Response{Nack: &wire.Nack{Code: string(code), Reason: why}})
 	case req.Require != nil:
@@ -51,7 +52,7 @@ func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinRe
 	case j.Self.NodeID != j.Self.Incarnation.NodeID():
 		refused("identity", "the node ID doesn't match the incarnation")
 	case leader == 0:
-		pending("no_leader", "the cluster has no leader at the moment")
+		pending(event.CodeNoLeader, "the cluster has no leader at the moment")
 	case leader == m.cfg.Self.NodeID:
 		m.joinAsLeader(j, reply)
 	case j.Forwarded:
@@ -96,7 +97,7 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 			return
 		}
 		m.rep.DequeueJoin(j.Self.NodeID)
-		reply(wire.JoinReply{Status: wire.JoinPending, Code: "unreachable", Reason: why, Leader: m.cfg.Self.NodeID})
+		reply(wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Reason: why, Leader: m.cfg.Self.NodeID})
 	})
 }
 

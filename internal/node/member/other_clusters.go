@@ -91,8 +91,8 @@ func (m *Member) whyOtherClusters() []event.Reason {
 			others = others[1:]
 		}
 		slices.Sort(members)
-		out = append(out, diagnose.About(first.self.NodeID, first.self.PeerAddr, "conflict_two_clusters:member", "cluster name", m.cfg.Cluster,
-			"cluster", m.state.ClusterID, "other cluster", first.cluster, "members", diagnose.List(members)))
+		why := diagnose.ConflictTwoClustersMember(m.cfg.Cluster, m.state.ClusterID, members, first.cluster)
+		out = append(out, diagnose.About(first.self.NodeID, first.self.PeerAddr, why))
 	}
 	return out
 }

@@ -2,7 +2,6 @@ package member
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/event"
@@ -87,12 +86,11 @@ func (m *Member) whyReformedTwice() (out []event.Reason) {
 		if p.conflict == nil {
 			continue
 		}
-		key := "conflict_reformed_twice"
+		why := diagnose.ConflictReformedTwice
 		if m.newlyReformed() {
-			key += ":waits"
+			why = diagnose.ConflictReformedTwiceWaits
 		}
-		node := fmt.Sprintf("%s at %s", p.conflict.Name, p.addr)
-		out = append(out, diagnose.About(p.conflict.NodeID, p.addr, key, "node", node))
+		out = append(out, diagnose.About(p.conflict.NodeID, p.addr, why(p.conflict.Name+" at "+p.addr)))
 	}
 	return out
 }

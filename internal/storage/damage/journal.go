@@ -192,9 +192,9 @@ func (j *Journal) Why() []event.Reason {
 	r := j.Record()
 	switch age := time.Since(r.LastTime); {
 	case r.Pending():
-		return []event.Reason{diagnose.Reason("damage_repairing", "error", r.Repair.Damage.Err)}
+		return []event.Reason{diagnose.DamageRepairing(r.Repair.Damage.Err)}
 	case age >= 0 && age < reportTime:
-		return []event.Reason{diagnose.Reason("damage_repaired", "repair", r.Last.Text(), "time", age, "error", r.Last.Err)}
+		return []event.Reason{diagnose.DamageRepaired(r.Last.Text(), age, r.Last.Err)}
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -79,18 +80,18 @@ func (s *Server) notMember() error {
 // refusals maps muster's codes for a refused membership change to etcd's errors. For
 // other codes the client gets muster's own message.
 var refusals = map[string]error{
-	"peer_addr_taken":    rpctypes.ErrGRPCPeerURLExist,
-	"id_taken":           rpctypes.ErrGRPCMemberExist,
-	"unknown_member":     rpctypes.ErrGRPCMemberNotFound,
-	"already_removed":    rpctypes.ErrGRPCMemberNotFound,
-	"not_learner":        rpctypes.ErrGRPCMemberNotLearner,
-	"not_there":          rpctypes.ErrGRPCLearnerNotReady,
-	"not_active":         rpctypes.ErrGRPCLearnerNotReady,
-	"not_stable":         rpctypes.ErrGRPCLearnerNotReady,
-	"stopping":           rpctypes.ErrGRPCLearnerNotReady,
-	"catching_up":        rpctypes.ErrGRPCLearnerNotReady,
-	"receiving_snapshot": rpctypes.ErrGRPCLearnerNotReady,
-	"would_lose_quorum":  rpctypes.ErrGRPCUnhealthy,
-	"no_quorum":          rpctypes.ErrGRPCUnhealthy,
-	"last_voter":         rpctypes.ErrGRPCMemberNotEnoughStarted,
+	event.CodePeerAddrTaken:     rpctypes.ErrGRPCPeerURLExist,
+	event.CodeIDTaken:           rpctypes.ErrGRPCMemberExist,
+	event.CodeUnknownMember:     rpctypes.ErrGRPCMemberNotFound,
+	event.CodeAlreadyRemoved:    rpctypes.ErrGRPCMemberNotFound,
+	event.CodeNotLearner:        rpctypes.ErrGRPCMemberNotLearner,
+	event.CodeNotThere:          rpctypes.ErrGRPCLearnerNotReady,
+	event.CodeNotActive:         rpctypes.ErrGRPCLearnerNotReady,
+	event.CodeNotStable:         rpctypes.ErrGRPCLearnerNotReady,
+	event.CodeStopping:          rpctypes.ErrGRPCLearnerNotReady,
+	event.CodeCatchingUp:        rpctypes.ErrGRPCLearnerNotReady,
+	event.CodeReceivingSnapshot: rpctypes.ErrGRPCLearnerNotReady,
+	event.CodeWouldLoseQuorum:   rpctypes.ErrGRPCUnhealthy,
+	event.CodeNoQuorum:          rpctypes.ErrGRPCUnhealthy,
+	event.CodeLastVoter:         rpctypes.ErrGRPCMemberNotEnoughStarted,
 }

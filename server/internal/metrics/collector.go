@@ -173,7 +173,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		conflict = conflict || diagnose.IsConflict(r)
 	}
 	gauge("muster_cluster_conflict", "Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.", flag(conflict))
-	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", flag(reasons["data_differs"] > 0))
+	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", flag(reasons[event.CodeDataDiffers] > 0))
 	if t := c.from.DataCompared(); !t.IsZero() {
 		gauge("muster_data_compared_timestamp_seconds", "When the keys of this member were last compared with another member's.", float64(t.Unix()))
 	}

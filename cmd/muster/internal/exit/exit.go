@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/server"
 )
 
@@ -79,7 +80,7 @@ func CodeOf(err error) Code {
 		return Unknown
 	case errors.As(err, &refused) && refused.Outcome == server.Unknown:
 		return Unknown
-	case errors.As(err, &refused) && refused.Code == "invalid":
+	case errors.As(err, &refused) && refused.Code == event.CodeInvalid:
 		return Usage
 	}
 	return Failed

@@ -237,14 +237,14 @@ func (m *Monitor) reasons(st *cluster.Status) (out []event.Reason) {
 	for _, x := range st.Members {
 		switch {
 		case slices.Contains(m.keys.wrong, x.ID), slices.Contains(m.state.wrong, x.ID):
-			out = append(out, diagnose.About(x.ID, x.PeerAddr, "data_differs", "member", x.Name))
+			out = append(out, diagnose.About(x.ID, x.PeerAddr, diagnose.DataDiffers(x.Name)))
 		case slices.Contains(m.keys.undecided, x.ID), slices.Contains(m.state.undecided, x.ID):
 			undecided = append(undecided, x.Name)
 		}
 	}
 	if len(out) == 0 && len(undecided) > 1 {
-		out = append(out, diagnose.Reason("data_differs:unknown",
-			"members", diagnose.Names(undecided), "cluster name", st.Cluster))
+		slices.Sort(undecided)
+		out = append(out, diagnose.DataDiffersUnknown(undecided, st.Cluster))
 	}
 	return out
 }

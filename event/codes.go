@@ -1,0 +1,194 @@
+package event
+
+// The values of [Reason.Code]. They don't change between releases, but a later release may add
+// codes. docs/why.md has the text and the advice for each of them.
+const (
+	// Before there is a cluster.
+	CodeSeedUnreachable         = "seed_unreachable"
+	CodeSeedRefuses             = "seed_refuses"
+	CodeSeedRemoved             = "seed_removed"
+	CodeSeedsDiffer             = "seeds_differ"
+	CodeExpectDiffers           = "expect_differs"
+	CodeClusterNameDiffers      = "cluster_name_differs"
+	CodeVersionDiffers          = "version_differs"
+	CodeSameNodeTwice           = "same_node_twice"
+	CodeSameName                = "same_name"
+	CodeSameAddress             = "same_address"
+	CodeNotASeed                = "not_a_seed"
+	CodeOneSeed                 = "one_seed"
+	CodeWaitingForCoordinator   = "waiting_for_coordinator"
+	CodeWaitingForPromises      = "waiting_for_promises"
+	CodeWaitingForAcceptance    = "waiting_for_acceptance"
+	CodeFounderRefuses          = "founder_refuses"
+	CodeAcceptedGenesisBlocks   = "accepted_genesis_blocks"
+	CodeConflictAcceptedGenesis = "conflict_accepted_genesis"
+	CodeSingleAfterAccept       = "single_after_accept"
+	CodeConflictTwoClusters     = "conflict_two_clusters"
+	CodeClusterSilent           = "cluster_silent"
+	CodeRolledBack              = "rolled_back"
+	CodeStateUnreadable         = "state_unreadable"
+	CodeTooManyEligible         = "too_many_eligible"
+	CodeTooFewEligible          = "too_few_eligible"
+	CodeWaitingForFirstAnswer   = "waiting_for_first_answer"
+	CodeNotMutuallyVisible      = "not_mutually_visible"
+	CodeOthersFound             = "others_found"
+	CodeWaitingForHolder        = "waiting_for_holder"
+	CodeCoFounderMissing        = "co_founder_missing"
+	CodeJoinsOnly               = "joins_only"
+	CodePinned                  = "pinned"
+	CodePinNamesAnotherCluster  = "pin_names_another_cluster"
+	CodeSeedPinned              = "seed_pinned"
+	CodeAbandonedGenesisExists  = "abandoned_genesis_exists"
+	CodeDiscoveryFailed         = "discovery_failed"
+	CodeDiscoveryFoundNothing   = "discovery_found_nothing"
+
+	// Joining.
+	CodeNoClusterFound   = "no_cluster_found"
+	CodeJoinPending      = "join_pending"
+	CodeRateLimited      = "rate_limited"
+	CodeJoinRefused      = "join_refused"
+	CodeNotApproved      = "not_approved"
+	CodeJoinOpen         = "join_open"
+	CodeJoinsWait        = "joins_wait"
+	CodeWaitingForLeader = "waiting_for_leader"
+
+	// Members: who votes, who leaves.
+	CodeStandby               = "standby"
+	CodeAnnouncedLearner      = "announced_learner"
+	CodeNeedsMember           = "needs_member"
+	CodeNeedsPair             = "needs_pair"
+	CodeNext                  = "next"
+	CodeNotActive             = "not_active"
+	CodeStopping              = "stopping"
+	CodeNotStable             = "not_stable"
+	CodeCatchingUp            = "catching_up"
+	CodeReceivingSnapshot     = "receiving_snapshot"
+	CodeWouldLoseQuorum       = "would_lose_quorum"
+	CodeSpreadWouldLoseQuorum = "spread_would_lose_quorum"
+	CodeReplacesLiving        = "replaces_living"
+	CodeNameConflict          = "name_conflict"
+	CodeVoterStuck            = "voter_stuck"
+	CodeVoterSilent           = "voter_silent"
+	CodeVoterStalled          = "voter_stalled"
+	CodeVoterWiped            = "voter_wiped"
+	CodeNoStandby             = "no_standby"
+	CodeKeptForFloor          = "kept_for_floor"
+	CodeZoneHasHalf           = "zone_has_half"
+	CodeRemovalWaits          = "removal_waits"
+	CodeLeaderZoneWaits       = "leader_zone_waits"
+	CodeLeaderZoneEmpty       = "leader_zone_empty"
+	CodeChangePending         = "change_pending"
+	CodePaused                = "paused"
+	CodeHeldByPause           = "held_by_pause"
+	CodeNoQuorum              = "no_quorum"
+	CodeAnnounced             = "announced"
+
+	// Planned changes.
+	CodePromoting      = "promoting"
+	CodeDemoting       = "demoting"
+	CodeDemotingDead   = "demoting_dead"
+	CodeReplacingDead  = "replacing_dead"
+	CodeSwappingWiped  = "swapping_wiped"
+	CodeSpreadingZones = "spreading_zones"
+	CodeLearnerExpired = "learner_expired"
+	CodeRemovingDead   = "removing_dead"
+	CodeRemovingWiped  = "removing_wiped"
+	CodeLeaderZone     = "leader_zone"
+	CodeAskedFor       = "asked_for"
+
+	// Refused changes.
+	CodeUnknownMember  = "unknown_member"
+	CodeAlreadyRemoved = "already_removed"
+	CodeLastVoter      = "last_voter"
+	CodeBelowFloor     = "below_floor"
+	CodeNotVoter       = "not_voter"
+	CodeNotLearner     = "not_learner"
+	CodeNotThere       = "not_there"
+	CodeIsLeader       = "is_leader"
+	CodeNotLeader      = "not_leader"
+	CodeNoCandidate    = "no_candidate"
+
+	// No leader, and connections between members.
+	CodeNoQuorumReachable = "no_quorum_reachable"
+	CodeNoLeader          = "no_leader"
+	CodeLeaderNotHeard    = "leader_not_heard"
+	CodeVoteSplit         = "vote_split"
+	CodePeerUnreachable   = "peer_unreachable"
+	CodePeerJoining       = "peer_joining"
+	CodePeerMoving        = "peer_moving"
+	CodeOneWayLink        = "one_way_link"
+	CodeLinkDown          = "link_down"
+	CodeClockSkew         = "clock_skew"
+
+	// Restored nodes and different histories.
+	CodeRestoreWaitsForSeed     = "restore_waits_for_seed"
+	CodeWaitingForRestoredNode  = "waiting_for_restored_node"
+	CodeRestoredNodeMissing     = "restored_node_missing"
+	CodeConflictSnapshotsDiffer = "conflict_snapshots_differ"
+	CodeConflictRestoredNode    = "conflict_restored_node"
+	CodeRestoreBlocked          = "restore_blocked"
+	CodeConflictReformedTwice   = "conflict_reformed_twice"
+	CodeDataDiffers             = "data_differs"
+
+	// Alarms.
+	CodeAlarmNoSpace = "alarm_nospace"
+	CodeAlarmCorrupt = "alarm_corrupt"
+	CodeAlarmUnknown = "alarm_unknown"
+
+	// Requests that wait.
+	CodeResponsesWaiting = "responses_waiting"
+	CodePasswordsWaiting = "passwords_waiting"
+
+	// Migration.
+	CodeMigrating        = "migrating"
+	CodeMigrationAborted = "migration_aborted"
+	CodeMigrationDiffers = "migration_differs"
+	CodeMigratedAway     = "migrated_away"
+
+	// Refused connections.
+	CodePeerRefuses           = "peer_refuses"
+	CodePeerRefused           = "peer_refused"
+	CodeRemovedKnocks         = "removed_knocks"
+	CodePeerRolledBack        = "peer_rolled_back"
+	CodeOtherNodeThere        = "other_node_there"
+	CodeTLSCertificateExpired = "tls_certificate_expired"
+	CodeTLSNotYetValid        = "tls_not_yet_valid"
+	CodeTLSUnknownAuthority   = "tls_unknown_authority"
+	CodeTLSCertificateRefused = "tls_certificate_refused"
+	CodeTLSExpected           = "tls_expected"
+	CodeTLSFiles              = "tls_files"
+
+	// Snapshots and the disk.
+	CodeSnapshotSending     = "snapshot_sending"
+	CodeSnapshotReceiving   = "snapshot_receiving"
+	CodeSnapshotNotSent     = "snapshot_not_sent"
+	CodeSnapshotNotReceived = "snapshot_not_received"
+	CodeSnapshotFailed      = "snapshot_failed"
+	CodeSnapshotSlow        = "snapshot_slow"
+	CodeDiskStalled         = "disk_stalled"
+	CodeApplyStalled        = "apply_stalled"
+	CodeDiskLow             = "disk_low"
+	CodeDiskFull            = "disk_full"
+
+	// Damaged files.
+	CodeDamageRepairing     = "damage_repairing"
+	CodeDamageNeedsSnapshot = "damage_needs_snapshot"
+	CodeDamageNeedsQuorum   = "damage_needs_quorum"
+	CodePeerDamaged         = "peer_damaged"
+	CodeDamageRepaired      = "damage_repaired"
+
+	// The node has stopped.
+	CodeDiskFailed    = "disk_failed"
+	CodeDataDamaged   = "data_damaged"
+	CodeOldGeneration = "old_generation"
+	CodeRemoved       = "removed"
+	CodeStopped       = "stopped"
+)
+
+// Further codes with which a change of the membership is refused. muster.RefusedError has one of
+// these, or the code of a reason.
+const (
+	CodePeerAddrTaken = "peer_addr_taken" // another member has the address, or is announced there
+	CodeIDTaken       = "id_taken"        // the ID that was drawn for an announced member is in use
+	CodeInvalid       = "invalid"         // the request is malformed or contradicts itself
+)

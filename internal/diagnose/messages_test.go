@@ -1,0 +1,188 @@
+package diagnose
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testkit/messages"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write the tables of docs/why.md")
+
+const page = "../../docs/why.md"
+
+// sections maps each source file to its heading in docs/why.md.
+var sections = map[string]string{
+	"table_founding.go":    "Before there is a cluster",
+	"table_joining.go":     "Joining",
+	"table_members.go":     "Members: who votes, who leaves",
+	"table_planned.go":     "Planned changes",
+	"table_refused.go":     "Refused changes",
+	"table_network.go":     "No leader, and connections between members",
+	"table_restore.go":     "Restored nodes and different histories",
+	"table_alarms.go":      "Alarms",
+	"table_requests.go":    "Requests that wait",
+	"table_migration.go":   "Migration",
+	"table_connections.go": "Refused connections",
+	"table_disk.go":        "Snapshots and the disk",
+	"table_damage.go":      "Damaged files",
+	"table_stopped.go":     "The node has stopped",
+}
+
+func readMessages(t *testing.T) []messages.Message {
+	t.Helper()
+	all, err := messages.Read("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// TestDocs: docs/why.md has the table of this package.
+func TestDocs(t *testing.T) {
+	have, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := string(have)
+	byFile := map[string][]messages.Message{}
+	for _, m := range readMessages(t) {
+		if m.Code != "" {
+			byFile[m.File] = append(byFile[m.File], m)
+		}
+	}
+	for file, section := range byFile {
+		begin := strings.Index(want, "\n## "+sections[file]+"\n")
+		if begin < 0 {
+			t.Fatalf("%s has no heading %q for %s", page, sections[file], file)
+		}
+		rows := regexp.MustCompile(`(?s)\|---\|---\|---\|\n(\|[^\n]*\n)*`).FindStringIndex(want[begin:])
+		want = want[:begin+rows[0]] + "|---|---|---|\n" + markdown(section) + want[begin+rows[1]:]
+	}
+	switch {
+	case want == string(have):
+	case *rewrite:
+		err = os.WriteFile(page, []byte(want), 0o644)
+	default:
+		t.Errorf("%s differs from the table: run go test ./internal/diagnose -rewrite", page)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// markdown returns one line for each code.
+func markdown(rows []messages.Message) string {
+	var codes []string
+	texts, waysOut := map[string]string{}, map[string]string{}
+	add := func(to map[string]string, code, text string) {
+		text = fact.ReplaceAllStringFunc(text, italic)
+		if to[code] != "" && text != "" {
+			text = "<br>" + text
+		}
+		to[code] += text
+	}
+	for _, r := range rows {
+		code := r.Code
+		if texts[code] == "" {
+			codes = append(codes, code)
+		}
+		add(texts, code, r.Text)
+		add(waysOut, code, r.WayOut)
+	}
+	var b strings.Builder
+	for _, code := range codes {
+		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", code, texts[code], waysOut[code])
+	}
+	return b.String()
+}
+
+var fact = regexp.MustCompile(`\{[^}]+\}`)
+
+// italic returns {name} as *name*, and {name:noun} as *name* nouns.
+func italic(fact string) string {
+	name, noun, _ := strings.Cut(strings.Trim(fact, "{}"), ":")
+	if noun == "" || name == noun+"s" {
+		return "*" + name + "*"
+	}
+	return "*" + name + "* " + noun + "s"
+}
+
+// TestParameters: the parameters of each message are named after its placeholders, and are in
+// the same order. The compiler checks the calls against the parameters, but can't read the text.
+func TestParameters(t *testing.T) {
+	all := readMessages(t)
+	if len(all) < 200 {
+		t.Fatalf("found only %d messages", len(all))
+	}
+	for _, m := range all {
+		template := m.WayOut
+		if !m.IsAdvice {
+			first := firstMessage[m.Code]
+			template = cmp.Or(m.Text, first.Text) + cmp.Or(m.WayOut, first.WayOut)
+		}
+		var want []string
+		for _, placeholder := range fact.FindAllString(template, -1) {
+			name, _, _ := strings.Cut(placeholder, ":")
+			name = strings.NewReplacer("{", "", "}", "", " ", "", "-", "", "error", "err").Replace(name)
+			if !slices.Contains(want, name) {
+				want = append(want, name)
+			}
+		}
+		if strings.HasPrefix(m.Name, "Refused") && len(want) > 0 {
+			m.Params = []string{"name"} // supplied by Fix
+		}
+		if !slices.EqualFunc(m.Params, want, strings.EqualFold) {
+			t.Errorf("%s has the parameters %v, but the placeholders %v", m.Name, m.Params, want)
+		}
+	}
+}
+
+func TestMessagesAreFilledIn(t *testing.T) {
+	for _, c := range []struct{ got, want Reason }{
+		{ // a message without a way out of its own, and a list
+			PeerUnreachableAll("n3 at c", []string{"n1", "n2"}, 90*time.Second, "timeout"),
+			Reason{
+				Code:   "peer_unreachable",
+				Text:   "n3 at c can't be reached by n1 and n2 for 1m30s: timeout",
+				WayOut: "start it if it is down; otherwise repair the network to it",
+			},
+		},
+		{ // a placeholder that appears twice, and a number with a noun
+			KeptForFloor("n3", 1, 3),
+			Reason{
+				Code:   "kept_for_floor",
+				Text:   "n3 is a voter although 1 are enough, because the policy keeps at least 3 voters",
+				WayOut: "to have fewer voters, run `muster policy set floor=1`",
+			},
+		},
+		{ // a value is quoted only in a command, and is not searched for placeholders
+			AnnouncedLearner("a {b}", "a {b}"),
+			Reason{
+				Code:   "announced_learner",
+				Text:   "a {b} stays a learner: it was announced as one, and nobody has promoted it yet",
+				WayOut: "run `muster promote 'a {b}'`",
+			},
+		},
+	} {
+		if c.got != c.want {
+			t.Errorf("got %+v, want %+v", c.got, c.want)
+		}
+	}
+}
+
+// TestIsConflict: a reason is a conflict if its code says so.
+func TestIsConflict(t *testing.T) {
+	for code := range firstMessage {
+		if got := IsConflict(Reason{Code: code}); got != strings.HasPrefix(code, "conflict_") {
+			t.Errorf("IsConflict(%s) = %v", code, got)
+		}
+	}
+}

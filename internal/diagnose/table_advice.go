@@ -1,0 +1,64 @@
+package diagnose
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Advice that is inserted into reasons, or replaces their way out.
+var (
+	diskFirst   = advice[func(name string) Advice]("{name} is running, but can't write: follow the advice for its disk")
+	leaderFirst = Advice("nothing can be done about this without a leader: follow the advice for the missing leader first")
+
+	StartAgain  = Advice("start it again")
+	RepairDisk  = advice[func(name string) Advice]("repair the disk of {name}")
+	RepairStuck = advice[func(name string) Advice](
+		"wait if {name} is receiving a snapshot; otherwise repair its disk, or the network from the leader to it")
+
+	RemoveNow         = advice[func(nameOrID string) Advice]("if it is gone for good, run `muster remove {name or ID}`")
+	RemoveAfterAdding = advice[func(nameOrID string) Advice](
+		"if it is gone for good, add a member, wait until that is ready to vote, and run `muster remove {name or ID}`")
+
+	StartVoters  = advice[func(down []string) Advice]("start the voters that are down, or repair the connections to them: {down}")
+	RepairVoters = advice[func(down []string) Advice]("repair the stalled disks of {down}")
+	AwaitVoters  = advice[func(down []string) Advice]("wait until the members with new disks take the places of {down}")
+
+	Abandon = advice[func(goneNames string, accepted []string) Advice](
+		"if they are gone for good and founded no cluster, run `muster abandon-genesis --gone {gone names}` on {accepted}")
+	AbandonOnEach = advice[func(goneNames string, accepted []string) Advice](
+		"if they are gone for good and founded no cluster, run `muster abandon-genesis --gone {gone names}` on each of {accepted}")
+
+	defaultFix = Advice("make sure that both belong to the same cluster and run the same release")
+)
+
+// Fix returns what an operator can do about a refused connection. name is the name of the
+// refused member.
+func Fix(code wire.RefusalCode, name string) Advice {
+	return Advice(strings.ReplaceAll(cmp.Or(fixes[code], string(defaultFix)), "{name}", name))
+}
+
+var fixes = map[wire.RefusalCode]string{
+	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
+		emptyAndJoin + "; what was acknowledged there is lost",
+	wire.RefusedFeature:       "start {name} with the release that the other members run",
+	wire.RefusedToken:         "start all nodes of the cluster with the same token (--join-token-file)",
+	wire.RefusedOldGeneration: oldGeneration,
+	wire.RefusedNewGeneration: oldGeneration,
+	wire.RefusedRolledBack: "if it is a copy, stop it; otherwise start {name} with " + emptyAndJoin +
+		": it takes the place of the old member",
+	wire.RefusedRemoved: "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
+	wire.RefusedProtocol: "run releases on both that have a protocol version in common; to upgrade from an old release, " +
+		"install the releases between them one after the other",
+	wire.RefusedCluster: "if both are to be in one cluster, start them with the same --cluster; " +
+		"otherwise remove the wrong address from the seeds",
+	wire.RefusedClusterID: "remove the wrong address from the seeds; two clusters can't be merged: to move a node to the " +
+		"other one and give up its data, start it with " + emptyAndJoin,
+	wire.RefusedNotMe: "run `muster why` at {name}, which expects another node at this address",
+	wire.RefusedIncarnation: "if another node has taken over the address of {name}, start {name} elsewhere with its " +
+		"data directory; if its data is gone, start it with an empty one",
+	wire.RefusedCopy:    "stop the copy, and start it under its own --name with an empty data directory",
+	wire.RefusedUnknown: "wait, if {name} was added just now; otherwise make sure that it was started with the seeds of this cluster",
+	wire.RefusedBusy:    "wait: it is tried again; if it takes long, find out who opens so many connections to the peer port",
+}
