@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -111,7 +112,7 @@ func TestAuthModel(t *testing.T) {
 	for _, k := range []string{"a", "b", "c", "d", "e"} {
 		keys = append(keys, k, k+"\x00", k+"m")
 	}
-	for seed := range uint64(8) {
+	for seed := range uint64(depth.Share(8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			rnd := rand.New(rand.NewPCG(seed, 9))

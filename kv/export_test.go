@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // exportFile exports a store and returns the path of the file.
@@ -57,7 +58,7 @@ func describeExport(t *testing.T, s *Store) string {
 
 // An imported store must also behave like the original in later writes and purges.
 func TestImportedStoreFollowsTheModel(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range uint64(depth.Share(8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, seed)

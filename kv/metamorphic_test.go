@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -250,7 +251,7 @@ func (w *world) restoreSnapshot() {
 // TestMetamorphic compares all replies of the store with the model, across
 // restarts, crashes, restored snapshots and purges in small steps.
 func TestMetamorphic(t *testing.T) {
-	for seed := range uint64(16) {
+	for seed := range uint64(depth.Share(16)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, seed)

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/watch"
 )
 
@@ -279,7 +280,7 @@ func TestWatchesMatchModel(t *testing.T) {
 			t.Errorf("%d events, %d canceled watches, %d divided revisions: want some of each", received.Load(), gone.Load(), parts.Load())
 		}
 	})
-	for seed := range uint64(10) {
+	for seed := range uint64(depth.Share(10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWatchWorld(t, seed)

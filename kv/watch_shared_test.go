@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestWatchesShareBatches checks that one batch serves all watches that select the
@@ -51,7 +53,7 @@ func TestWatchesOfSameSpan(t *testing.T) {
 			t.Errorf("only %d events and %d shared batches", received.Load(), together.Load())
 		}
 	})
-	for seed := range uint64(10) {
+	for seed := range uint64(depth.Share(10)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWatchWorld(t, seed)

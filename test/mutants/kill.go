@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // outcome is the result of running one check (a go test or a simulation) against a mutant.
@@ -181,6 +183,7 @@ func clip(s string) string { return s[:min(len(s), width)] }
 // execute runs a command and returns everything that it prints.
 func execute(ctx context.Context, verbose bool, name string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env = append(os.Environ(), depth.Variable+"=1") // many mutants show only at full depth
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if verbose {

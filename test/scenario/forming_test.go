@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -47,7 +47,7 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 			}
 		}})
 		c.Start("j1", "j2")
-		for range race.Share(10) {
+		for range depth.Share(10) {
 			time.Sleep(time.Minute)
 			checkNoCluster(t, c.Member("j1"))
 			checkNoCluster(t, c.Member("j2"))

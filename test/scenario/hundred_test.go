@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -23,8 +23,8 @@ func TestHundredJoinsAtOnce(t *testing.T) {
 		lead := c.Leader(ctx)
 		proposeMany(t, lead, "a", 20, 10)
 		joiners, crashed, asking := 100, 10, 3 // the first of the joiners crash
-		if race.Enabled {
-			joiners, crashed = 30, 3 // a hundred would take minutes with the race detector
+		if depth.Reduced() {
+			joiners, crashed = 30, 3
 		}
 		var names []string
 		for i := range joiners {

@@ -21,7 +21,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -34,10 +34,10 @@ func inVirtualTime(t *testing.T, tell func(t *testing.T)) {
 	synctest.Test(t, tell)
 }
 
-// shortened returns d, or an eighth of it with the race detector. It is for waits
+// shortened returns d, or an eighth of it at reduced depth. It is for waits
 // during which something must not happen: these are slow even in virtual time,
 // and repeat the same work many times.
-func shortened(d time.Duration) time.Duration { return time.Duration(race.Share(int(d))) }
+func shortened(d time.Duration) time.Duration { return time.Duration(depth.Share(int(d))) }
 
 // startCluster returns a running cluster whose founders are all ready.
 func startCluster(t *testing.T, opt mustertest.Options) *mustertest.Cluster {

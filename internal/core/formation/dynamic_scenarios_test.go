@@ -8,7 +8,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // dynamicWorld returns a world of nodes that expect the given number of
@@ -85,7 +85,7 @@ func TestOpenRosterSplit2of4(t *testing.T) {
 // started. Fewer nodes found one cluster.
 func TestMoreNodesThanExpected(t *testing.T) {
 	exploreScope(t, scope{open: 5, expect: 3, attempts: 2, limit: 1 << 17})
-	for seed := range uint64(race.Share(300)) {
+	for seed := range uint64(depth.Share(300)) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		expect := 2 + r.IntN(3)
 		w := dynamicWorld(expect+r.IntN(2*expect), expect, func(_ int, all []string) []string {

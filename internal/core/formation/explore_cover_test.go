@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // diskStates holds the combined states of all disks that an exploration
@@ -61,7 +61,7 @@ func TestReductionsLoseNothing(t *testing.T) {
 		{seeds: 2, crashes: 1, moves: 1, attempts: 2},
 		{seeds: 2, wipes: 1, abandons: 1, attempts: 2},
 	}
-	if race.Enabled {
+	if depth.Reduced() && !*deep {
 		scopes = scopes[:1]
 	}
 	if *deep {
@@ -90,8 +90,8 @@ func TestExplorerCoversTime(t *testing.T) {
 		{seeds: 3, wipes: 1, attempts: 2},
 		{open: 3, expect: 2, wipes: 1, attempts: 2},
 		{seeds: 3, moves: 1, attempts: 2},
-	}, uint64(race.Share(300))
-	if race.Enabled { // as in exploreScope
+	}, uint64(depth.Share(300))
+	if depth.Reduced() && !*deep {
 		scopes = scopes[:1]
 	}
 	if *deep {

@@ -6,10 +6,14 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 var deep = flag.Bool("explore", false, "explore tens of millions of states; takes some minutes")
+
+// quickLimit bounds the number of states in each scope of a quick test.
+const quickLimit = 1 << 15
 
 // TestExplore explores everything that can happen to a few nodes and checks the
 // rules in each state. From some states it lets the nodes continue without
@@ -74,9 +78,11 @@ func exploreScope(t *testing.T, s scope) int64 {
 		// each node is handled by one of them. So a longer search would tell
 		// the race detector nothing new.
 		s.limit = 1 << 14
+	} else if !depth.Full() && !*deep {
+		s.limit = quickLimit
 	}
 	x := newExplorer(s)
-	ends := sample{every: 100, max: 2000}
+	ends := sample{every: 100, max: depth.Share(2000)}
 	if *deep {
 		ends = sample{every: 1000, max: 10000}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // chaos is a world with random faults, determined by a seed: it loses, repeats
@@ -333,11 +333,7 @@ func run(c *chaos, seed uint64, verbose bool) string {
 // cluster, and that all nodes join it when the faults stop, unless a majority
 // of the founders that accepted a genesis is gone.
 func TestModel(t *testing.T) {
-	runs := race.Share(1200)
-	if testing.Short() {
-		runs = 500
-	}
-	for seed := range uint64(runs) {
+	for seed := range uint64(depth.Share(1200)) {
 		if bad := runSeed(newChaos, seed, int(seed%4)); bad != "" {
 			t.Fatal(bad)
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestPinPreventsSecondCluster checks that no second cluster is founded after all disks were
@@ -120,7 +120,7 @@ func TestCrashBetweenPinAndSave(t *testing.T) {
 // something, and that no node moves from one cluster to another.
 func TestPinModel(t *testing.T) {
 	again := 0
-	for seed := range uint64(race.Share(1000)) {
+	for seed := range uint64(depth.Share(1000)) {
 		begin := func(seed uint64, wipes int) *chaos {
 			c := newChaos(seed, wipes)
 			c.pins = map[string]cluster.ClusterID{}

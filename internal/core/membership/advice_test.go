@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestAdviceEndsShortWaits follows the advice of reasons that a running cluster shows only for
@@ -77,7 +78,7 @@ func stateOf(t *testing.T, members string) State {
 // the operator follows the advice.
 func TestAdvisedRemovalIsAccepted(t *testing.T) {
 	followed := 0
-	for seed := range uint64(5000) {
+	for seed := range uint64(depth.Share(5000)) {
 		s, p := anything(rand.New(rand.NewPCG(seed, 7)))
 		_, why := Plan(s, p)
 		for _, r := range why {

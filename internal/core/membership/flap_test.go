@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestReplaceDeadFlapping: a member, or two, come and go as they like, their
@@ -14,7 +14,7 @@ import (
 // changes and no more.
 func TestReplaceDeadFlapping(t *testing.T) {
 	flaps, changes := 0, 0
-	for seed := range uint64(race.Share(200)) {
+	for seed := range uint64(depth.Share(200)) {
 		r := rand.New(rand.NewPCG(seed, 6))
 		w := flapper{r: r, p: Policy{DeadTicks: 30, RemoveTicks: 100000, StabilityTicks: 5}}
 		for i, n := 0, 3+r.IntN(6); i < n; i++ {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // TestForeseeEnds: whatever is supposed of whatever cluster, it comes to rest;
@@ -18,7 +18,7 @@ import (
 func TestForeseeEnds(t *testing.T) {
 	const tick = cluster.Duration(time.Second)
 	longest, refused := 0, 0
-	for seed := range uint64(race.Share(10000)) {
+	for seed := range uint64(depth.Share(10000)) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		s, rules := anything(r)
 		p := cluster.Policy{TargetVoters: []int{0, 1, 3, 5, 7}[r.IntN(5)], DeadAfter: cluster.Duration(rules.DeadTicks) * tick, LeaderZones: rules.LeaderZones}

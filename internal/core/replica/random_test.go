@@ -11,11 +11,11 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 var (
-	seeds      = flag.Int("replica.seeds", race.Share(200), "how many seeds TestRandom runs")
+	seeds      = flag.Int("replica.seeds", depth.Share(200), "how many seeds TestRandom runs")
 	firstSeed  = flag.Uint64("replica.seed", 1, "the first seed of TestRandom")
 	stormSteps = flag.Int("replica.steps", 500, "steps of one seed")
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 const path = "/var/lib/muster/a"
@@ -236,7 +236,7 @@ func TestBitFlips(t *testing.T) {
 			t.Fatal(err)
 		}
 		all := 8 * len(good)
-		n := race.Share(all)
+		n := depth.Share(all)
 		for i := range n {
 			bit, bad := i*all/n, bytes.Clone(good)
 			bad[bit/8] ^= 1 << (bit % 8)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"syscall"
 
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Kind is the kind of an operation.
@@ -97,11 +97,11 @@ func (f Fault) String() string {
 }
 
 // Faults returns the faults that tests try at operation n: an I/O error and a full
-// disk, each before the operation and in the middle of a write. With the race
-// detector it returns only one of them, depending on n.
+// disk, each before the operation and in the middle of a write. At reduced
+// depth it returns only one of them, depending on n.
 func Faults(n int) []Fault {
 	all := []Fault{{syscall.EIO, false}, {syscall.EIO, true}, {syscall.ENOSPC, false}, {syscall.ENOSPC, true}}
-	if race.Enabled {
+	if depth.Reduced() {
 		return all[n%len(all):][:1]
 	}
 	return all

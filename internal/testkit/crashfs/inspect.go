@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // ReadFile returns a copy of a file's content.
@@ -61,7 +61,7 @@ func (f *FS) String() string {
 
 // Report logs how many variants of the given kind ("images", "faults", "bit flips")
 // a test has tried; `make crash` adds them up. It fails the test if n is below the
-// minimum, which is smaller with the race detector (see [race.Share]).
+// minimum, which is smaller at reduced depth (see [depth.Share]).
 func Report(t interface {
 	Helper()
 	Logf(format string, args ...any)
@@ -69,7 +69,7 @@ func Report(t interface {
 }, n int, what string, minimum int) {
 	t.Helper()
 	t.Logf("crash disk: %d %s", n, what)
-	if minimum = race.Share(minimum); n < minimum {
+	if minimum = depth.Share(minimum); n < minimum {
 		t.Errorf("only %d %s, want at least %d", n, what, minimum)
 	}
 }

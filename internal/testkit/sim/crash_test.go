@@ -6,7 +6,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // blow is a loss of power at the n-th operation of one disk from when it is
@@ -55,7 +55,7 @@ func atEachOperation(t *testing.T, enough int, story func(s *scene, b *blow)) {
 	for others := range inTurn + 1 {
 		step := 1
 		switch {
-		case testing.Short() || race.Enabled:
+		case depth.Reduced():
 			step = 7
 		case others != atOnce:
 			step = 2

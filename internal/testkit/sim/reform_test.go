@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 // TestForceNewClusterThenOldNodesReturn: the cluster is re-formed around the better of two
@@ -19,7 +19,7 @@ import (
 // gets their messages, and stop for good. With empty disks they can join.
 func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 	seeds := 24
-	if testing.Short() || race.Enabled {
+	if depth.Reduced() {
 		seeds = 6
 	}
 	for seed := range uint64(seeds) {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
-	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 // TestThreeNodeFormationTimesOut: three nodes form in any order of their starts, up to a
@@ -167,7 +167,7 @@ func TestJointBothQuorumsPartitioned(t *testing.T) {
 func TestHundredJoinsAtOnce(t *testing.T) {
 	s := newScene(t, 5, 3).formed()
 	joins := 100
-	if testing.Short() || race.Enabled {
+	if depth.Reduced() {
 		joins = 25
 	}
 	for range joins {

@@ -9,22 +9,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 var (
-	seeds = flag.Int("sim.seeds", 200, "how many seeds TestSeeds runs")
+	seeds = flag.Int("sim.seeds", depth.Pick(10, 200), "how many seeds TestSeeds runs")
 	first = flag.Uint64("sim.first", 1, "the first of them")
 )
 
 // TestSeeds runs a few worlds; `make sim` runs many. Replay a failing one with
 // the command that it prints.
 func TestSeeds(t *testing.T) {
-	n := *seeds
-	if testing.Short() || race.Enabled {
-		n = min(n, 40)
-	}
-	for i := range n {
+	for i := range *seeds {
 		seed := *first + uint64(i)
 		if r := Run(seed, NewScript(seed)); r.Failure != "" {
 			t.Fatal(Explain(Shrink(r, 100)))
@@ -50,7 +46,8 @@ func TestFound(t *testing.T) {
 // this process and in others, with other numbers of processors, another garbage
 // collector setting and, when this test runs under the race detector, without it.
 func TestSameTranscript(t *testing.T) {
-	const from, n = 100, 8
+	const from = 100
+	n := depth.Pick[uint64](1, 8)
 	bin := filepath.Join(t.TempDir(), "mustersim")
 	build := exec.Command("go", "build", "-o", bin, "github.com/musterhq/muster/cmd/mustersim")
 	if out, err := build.CombinedOutput(); err != nil {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // history is a database with a summary, and the sorted keys of each of its revisions.
@@ -59,7 +61,7 @@ func (h *history) toggle(keys ...string) {
 // A cursor must find the same keys whatever earlier cursors have recorded, at old revisions too,
 // and while keys are written.
 func TestSummaryNeverChangesAResult(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range uint64(depth.Share(40)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 0))
 			limits := SummaryLimits{

@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -110,7 +111,7 @@ func (n *fakeNode) hash() kv.KeysHash {
 // A copy may be interrupted anywhere, and the source may compact before it continues from
 // another snapshot. Readers must see the last complete snapshot at all times.
 func TestInterruptedCopiesConverge(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range uint64(depth.Share(8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			rnd, source, target := rand.New(rand.NewPCG(seed, 0)), newFakeNode(t), newFakeNode(t)

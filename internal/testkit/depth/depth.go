@@ -1,0 +1,37 @@
+// Package depth tells tests how much work to do. By default they are quick: they try few
+// seeds, rounds and states. With TEST_DEEP=1 in the environment, which `make check-deep`
+// sets, they run at full depth.
+package depth
+
+import (
+	"os"
+
+	"github.com/musterhq/muster/internal/testkit/race"
+)
+
+// Variable is the environment variable that selects the full depth, if it is not empty.
+const Variable = "TEST_DEEP"
+
+// Full reports whether tests run at full depth. Call it while a test runs: go test's cache
+// does not notice a variable that is read earlier.
+func Full() bool { return os.Getenv(Variable) != "" }
+
+// Pick returns quick by default, and full at full depth.
+func Pick[T any](quick, full T) T {
+	if Full() {
+		return full
+	}
+	return quick
+}
+
+// Reduced reports whether tests are quick or run under the race detector. The race detector
+// makes tests about ten times slower, and more repetitions show it nothing new.
+func Reduced() bool { return !Full() || race.Enabled }
+
+// Share returns an eighth of n, rounded up, if [Reduced] is true, and n otherwise.
+func Share(n int) int {
+	if Reduced() {
+		return (n + 7) / 8
+	}
+	return n
+}
