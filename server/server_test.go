@@ -45,7 +45,8 @@ type fakeNode struct {
 	index  uint64
 	calls  []string
 	ask    func(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error)
-	opErr  error // of leave, remove, transfer
+	left   func(context.Context) // if not nil, Leave calls it after the node has stopped
+	opErr  error                 // of leave, remove, transfer
 	once   sync.Once
 	done   chan struct{}
 	err    error
@@ -149,12 +150,14 @@ func (n *fakeNode) AbandonGenesis(_ context.Context, gone []string) error {
 	return n.call("abandon %s", gone)
 }
 
-func (n *fakeNode) Leave(context.Context) error {
+func (n *fakeNode) Leave(ctx context.Context) error {
 	if err := n.call("leave"); err != nil {
 		return err
 	}
 	n.end(muster.ErrRemoved)
-	time.Sleep(50 * time.Millisecond) // a server that doesn't wait for the answer has closed the connection by then
+	if n.left != nil {
+		n.left(ctx)
+	}
 	return nil
 }
 func (n *fakeNode) Alive(context.Context) error { return nil }
@@ -454,6 +457,14 @@ func TestAdmin(t *testing.T) {
 // The node stops by itself as soon as it has left, and the answer must get out.
 func TestLeaveIsAnsweredAndThenTheServerEnds(t *testing.T) {
 	r := newRig(t)
+	draining := make(chan struct{})
+	r.http.RegisterOnShutdown(func() { close(draining) })
+	r.node.left = func(ctx context.Context) {
+		select {
+		case <-draining:
+		case <-ctx.Done(): // the server has closed the connection
+		}
+	}
 	if code, body := r.do(t, "POST", "/v1/leave"); code != 200 || !strings.Contains(body, "has left the cluster") {
 		t.Errorf("%d %s", code, body)
 	}

@@ -5,7 +5,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 )
 
 // copyDir copies the data directory of a member that is down.
@@ -61,13 +60,15 @@ func TestRestoredBackupOrClonedDisk(t *testing.T) {
 	copyDir(t, image, clone.dir)
 	clone.start()
 	untrusted(t, clone)
-	time.Sleep(time.Second) // in which the member would hear that it were the copy
+	// A leader that took the member for the copy would have closed its connections. A write
+	// through the member shows that the leader still accepts it.
+	through := dial(t, m)
 	eventually(t, m.name+" goes on, with a leader", func() bool {
 		if !m.Running() {
 			t.Fatalf("%s has ended, and not its clone alone", m.name)
 		}
 		s, err := m.status()
-		return err == nil && s.Leader != 0
+		return err == nil && s.Leader != 0 && tryPut(through, "beside the clone", "acknowledged")
 	})
 
 	m.Kill()

@@ -1,16 +1,23 @@
 package process
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
 )
@@ -159,6 +166,49 @@ func TestWipedVoterSameAddress(t *testing.T) {
 	full(t, dial(t, lost), "a", 10)
 }
 
+// countingConn counts the completed writes that contain a request.
+type countingConn struct {
+	net.Conn
+	request []byte
+	written *atomic.Int32
+}
+
+func (c countingConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if bytes.Contains(b[:n], c.request) {
+		c.written.Add(1)
+	}
+	return n, err
+}
+
+// dialCounting returns a client for m, and the number of reads of key that the client has
+// written to its socket.
+func dialCounting(t *testing.T, m *member, key string) (*clientv3.Client, *atomic.Int32) {
+	t.Helper()
+	request, err := proto.Marshal(&pb.RangeRequest{Key: []byte(key)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	written := new(atomic.Int32)
+	dialer := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", m.client)
+		if err != nil {
+			return nil, err
+		}
+		return countingConn{conn, request, written}, nil
+	})
+	c, err := clientv3.New(clientv3.Config{
+		Endpoints:   []string{m.client},
+		DialOptions: []grpc.DialOption{dialer},
+		Logger:      zap.NewNop(),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c, written
+}
+
 // A leader is stopped (SIGSTOP) while another is elected and takes a write.
 // Woken up, it must not answer a read from before.
 func TestStaleReadFromPausedLeader(t *testing.T) {
@@ -172,13 +222,14 @@ func TestStaleReadFromPausedLeader(t *testing.T) {
 			others = append(others, m)
 		}
 	}
-	first := dial(t, old)
+	first, reads := dialCounting(t, old, "k")
 	if got := get(t, first, "k"); got != "old" { // the connection is up
 		t.Fatalf("got %q", got)
 	}
 	old.Signal(syscall.SIGSTOP)
 	leader(t, others)
 	put(t, dial(t, others...), "k", "new")
+	before := reads.Load()
 	answer := make(chan string, 1)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -193,7 +244,7 @@ func TestStaleReadFromPausedLeader(t *testing.T) {
 			answer <- string(r.Kvs[0].Value)
 		}
 	}()
-	time.Sleep(200 * time.Millisecond) // so that the question is there when it wakes; it is asked again below in any case
+	eventually(t, "the read is in the old leader's socket", func() bool { return reads.Load() > before })
 	old.Signal(syscall.SIGCONT)
 	if got := <-answer; got != "new" && !strings.HasPrefix(got, "error: ") {
 		t.Fatalf("the old leader answered %q", got)
