@@ -51,6 +51,9 @@ linters:
       # What was written is closed, and checked, before it counts.
       - linters: [errcheck]
         source: 'defer [a-zA-Z.]+\.Close\(\)'
+      # Such names are deprecated for other programs only.
+      - linters: [staticcheck]
+        text: 'SA1019: .* is deprecated: Only muster itself can use'
       # io.Reader promises io.EOF itself, never wrapped.
       - linters: [errorlint]
         source: '[!=]= io\.EOF'

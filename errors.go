@@ -3,7 +3,9 @@ package muster
 import (
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/damage"
@@ -90,21 +92,35 @@ var (
 )
 
 // AnswerError is the error that another member's [Config.Answer] returned.
-type AnswerError = node.AnswerError
+type AnswerError struct {
+	From cluster.NodeID // the member that responded
+	Text string         // the text of its error
+}
+
+// Error implements error.
+func (e *AnswerError) Error() string { return fmt.Sprintf("%s answers: %s", e.From, e.Text) }
 
 // RefusedError is an [ErrRefused] with a code that says why the request was refused.
-type RefusedError = node.RefusedError
+type RefusedError struct {
+	Code   string // a stable name in snake_case
+	Reason string // one sentence that says why, and what to do about it
+}
+
+// Error implements error.
+func (e *RefusedError) Error() string { return fmt.Sprintf("%v: %s", ErrRefused, e.Reason) }
+
+// Unwrap returns ErrRefused.
+func (e *RefusedError) Unwrap() error { return ErrRefused }
+
+// RefusalCode returns Code. Callers that can't import this type can ask for an interface with
+// this method.
+func (e *RefusedError) RefusalCode() string { return e.Code }
 
 // classify wraps an error from an internal package in the matching public error: ErrData,
 // ErrDisk or ErrConfig. It returns other errors unchanged.
 func classify(err error) error {
 	is := func(targets ...error) bool {
-		for _, target := range targets {
-			if errors.Is(err, target) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
 	var corrupt *raftlog.CorruptError
 	switch {

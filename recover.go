@@ -1,19 +1,71 @@
 package muster
 
-import "github.com/musterhq/muster/internal/storage/recovery"
+import (
+	"cmp"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/recovery"
+)
 
 // Inspection describes the data directory of a stopped node.
-type Inspection = recovery.Report
+type Inspection struct {
+	Dir         string              `json:"dir"`
+	Name        string              `json:"name"`
+	ID          cluster.NodeID      `json:"id"`
+	Incarnation cluster.Incarnation `json:"incarnation"`
+	Epoch       uint64              `json:"epoch"` // number of starts
+
+	Cluster    string            `json:"cluster,omitempty"` // its name; "" if the node doesn't know one yet
+	ClusterID  cluster.ClusterID `json:"cluster_id"`
+	Generation uint64            `json:"generation"`
+	Stage      string            `json:"stage"` // blank, promised, accepted, member or removed
+
+	Term      uint64 `json:"term"` // the highest known term
+	LastTerm  uint64 `json:"last_term"`
+	LastIndex uint64 `json:"last_index"`
+	First     uint64 `json:"first_index"` // of the log; earlier entries are in the snapshot
+	Committed uint64 `json:"committed"`   // as far as this member knows; later entries may have been committed too
+	Snapshot  uint64 `json:"snapshot"`    // index of the newest snapshot; 0: none
+
+	// Members is the membership as of the last log entry, even if that entry is not
+	// committed.
+	Members []cluster.Member    `json:"members"`
+	Removed []cluster.Tombstone `json:"removed,omitempty"`
+	Joint   bool                `json:"joint"` // the log ends in a joint configuration
+
+	// Outdated describes the evidence that a ForceNew on another member has excluded this
+	// member from the cluster. It is empty if there is no such evidence.
+	Outdated string `json:"outdated,omitempty"`
+	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
+}
+
+// Role returns the role of this member at the end of the log, or 0 if it is no member.
+func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
+
+// Compare returns a positive number if r is the better member to re-form the cluster
+// around, because its log is more up to date (Raft thesis, section 3.6.1).
+func (r *Inspection) Compare(o *Inspection) int {
+	return cmp.Or(cmp.Compare(r.Generation, o.Generation), cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex))
+}
+
+// Report is the name under which [Reformation] embeds an [Inspection].
+type Report = Inspection
 
 // Reformation is the result of ForceNew.
-type Reformation = recovery.Outcome
+type Reformation struct {
+	Report                      // the data directory afterwards
+	Kept    uint64              `json:"kept"`    // index of the last entry of the old cluster
+	Unknown uint64              `json:"unknown"` // number of entries up to Kept that were not known to be committed
+	Lost    []cluster.Tombstone `json:"lost"`    // the removed members, sorted by ID
+	Before  bool                `json:"before"`  // an earlier call had already done it
+}
 
 // Inspect reads the data directory of a stopped node without changing its content. It needs no
 // state machine. Errors: ErrData if the directory is in use, damaged, or doesn't belong to
 // muster; ErrDisk.
 func Inspect(dir string) (Inspection, error) {
 	r, err := recovery.Inspect(dir, recovery.Options{})
-	return r, classify(err)
+	return Inspection(r), classify(err)
 }
 
 // ForceNewOptions are the options of ForceNew. The zero value is valid.
@@ -41,5 +93,5 @@ type ForceNewOptions struct {
 // what it began. Errors: ErrData, ErrDisk.
 func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{Cluster: opt.Cluster, Outdated: opt.Outdated})
-	return out, classify(err)
+	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before}, classify(err)
 }

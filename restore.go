@@ -6,11 +6,20 @@ import (
 	"net"
 	"os"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
 // Restoration is the result of Restore.
-type Restoration = recovery.Restored
+type Restoration struct {
+	Dir       string            `json:"dir"`
+	Name      string            `json:"name"`
+	ID        cluster.NodeID    `json:"id"`
+	Cluster   string            `json:"cluster"`
+	ClusterID cluster.ClusterID `json:"cluster_id"` // applies if no other node is restored
+	Index     uint64            `json:"index"`      // at which the log begins
+	Backup    string            `json:"backup"`     // equal on nodes that can found a cluster together
+}
 
 // RestoreOptions are the options of Restore. The zero value is valid.
 type RestoreOptions struct {
@@ -61,5 +70,5 @@ func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint6
 	r, err := recovery.Restore(dir, recovery.RestoreOptions{
 		Name: opt.Name, Cluster: cmp.Or(opt.Cluster, "muster"), Source: opt.Source, Seeds: seeds,
 	}, image)
-	return r, classify(err)
+	return Restoration(r), classify(err)
 }

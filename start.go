@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
@@ -182,6 +183,8 @@ func (s *starting) nodeConfig() node.Config {
 		DataDir: dir.Path(), DiskSpace: diskSpace(cfg, dir), Room: s.room,
 		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
 		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval,
+		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },
+		AnswerError:  func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },
 	}
 }
 

@@ -20,7 +20,7 @@ type Announced struct {
 	PeerURLs []string `json:"peer_urls"`
 	Learner  bool     `json:"learner,omitempty"` // the member stays a learner until it is promoted by name
 	Index    uint64   `json:"index,omitempty"`   // log index of the announcement
-	At       int64    `json:"at,omitempty"`      // Unix milliseconds, from the clock of the member that received the announcement; for display only
+	At       int64    `json:"at,omitempty"`      // Unix milliseconds, by the clock of the member that was asked; for display only
 }
 
 // Addrs returns the peer addresses as host:port, in the order of PeerURLs.

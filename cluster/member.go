@@ -59,7 +59,7 @@ type Member struct {
 	Name        string      `json:"name"`                  // unique among members, except while Replaces is set
 	PeerAddr    string      `json:"peer_addr"`             // host:port for other members
 	ClientAddr  string      `json:"client_addr,omitempty"` // host:port for clients, or https://host:port with TLS; empty if there is none
-	ClientMore  string      `json:"client_more,omitempty"` // more client addresses, separated by commas; a string, so that members can be compared with ==
+	ClientMore  string      `json:"client_more,omitempty"` // more addresses, separated by commas: a slice would forbid ==
 	Zone        string      `json:"zone,omitempty"`
 	Role        Role        `json:"role"`
 
@@ -83,10 +83,7 @@ type Member struct {
 
 // KnownAs returns the ID by which clients of the etcd API know the member.
 func (m Member) KnownAs() NodeID {
-	if m.Alias != 0 {
-		return m.Alias
-	}
-	return m.ID
+	return cmp.Or(m.Alias, m.ID)
 }
 
 // Awaits reports whether m is a learner whose promotion has not been requested. The etcd
@@ -95,8 +92,11 @@ func (m Member) Awaits() bool { return m.Role == Learner && m.Wanted != Voter }
 
 // Renewed returns a copy of m with the name, addresses and zone taken from the argument,
 // which is the member's latest description of itself.
+//
+// Deprecated: Only muster itself can use it: it applies a change that muster has logged.
 func (m Member) Renewed(reported Member) Member {
-	m.Name, m.PeerAddr, m.ClientAddr, m.ClientMore, m.Zone = reported.Name, reported.PeerAddr, reported.ClientAddr, reported.ClientMore, reported.Zone
+	m.Name, m.PeerAddr, m.Zone = reported.Name, reported.PeerAddr, reported.Zone
+	m.ClientAddr, m.ClientMore = reported.ClientAddr, reported.ClientMore
 	if sameAddr(m.MovesTo, m.PeerAddr) {
 		m.MovesTo = ""
 	}
@@ -133,6 +133,8 @@ type Tombstone struct {
 
 // Outcome records the result of one membership request. If the request is
 // repeated with the same ID, it gets the same response.
+//
+// Deprecated: Only muster itself can use it: it is a part of [Membership].
 type Outcome struct {
 	Request string `json:"request"`           // ID of the request
 	Index   uint64 `json:"index"`             // log index of the decision
@@ -140,10 +142,15 @@ type Outcome struct {
 }
 
 // MaxOutcomes is the number of [Outcome]s that a [Membership] keeps.
+//
+// Deprecated: Only muster itself can use it: it is a limit of [Membership].
 const MaxOutcomes = 1024
 
 // Membership lists the members of the cluster at one log index. It depends on
 // nothing but the log.
+//
+// Deprecated: Only muster itself can use it and its methods: no function of the public
+// API accepts or returns a Membership. [Status] lists the members.
 type Membership struct {
 	Cluster string    `json:"cluster"` // name of the cluster
 	ID      ClusterID `json:"id"`

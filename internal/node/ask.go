@@ -55,7 +55,7 @@ func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 	case wire.Busy:
 		return nil, fmt.Errorf("%w: %s: %s", ErrOverloaded, by, a.Body)
 	}
-	return nil, &AnswerError{by, string(a.Body)}
+	return nil, n.cfg.AnswerError(by, string(a.Body))
 }
 
 // Question implements transport.Handler.

@@ -63,7 +63,7 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 		case wire.ChangeApplied:
 			return last, nil
 		case wire.ChangeRefused:
-			return last, &RefusedError{Code: last.Code, Reason: last.Reason}
+			return last, n.cfg.RefusedError(last.Code, last.Reason)
 		case wire.ChangeUnknown:
 			unknown = true
 		}
@@ -100,7 +100,7 @@ func (n *Node) SetPolicy(ctx context.Context, edits map[string]string, why strin
 	if _, ok := edits["join"]; ok {
 		// Invalid settings must not make the cluster require the feature.
 		if _, err := n.live.view.Load().Membership.Policy.Edited(edits); err != nil {
-			return &RefusedError{Code: event.CodeInvalid, Reason: err.Error()}
+			return n.cfg.RefusedError(event.CodeInvalid, err.Error())
 		}
 		if err := n.Require(ctx, wire.FeatureJoinPolicy); err != nil {
 			return err

@@ -19,7 +19,8 @@ func (n *Node) Require(ctx context.Context, f cluster.Feature) error {
 			return err
 		}
 		err := n.tryRequire(ctx, f)
-		if r, ok := errors.AsType[*RefusedError](err); !ok || r.Code != wire.CodeNotRecorded {
+		var refused interface{ RefusalCode() string }
+		if !errors.As(err, &refused) || refused.RefusalCode() != wire.CodeNotRecorded {
 			return err
 		}
 	}
@@ -36,7 +37,7 @@ func (n *Node) tryRequire(ctx context.Context, f cluster.Feature) error {
 	// A member that has recorded f refuses members without f. So no member may record it
 	// before all are known to support it.
 	if err := forEachMember(ctx, v, f, n.checkSupport); err != nil {
-		return &RefusedError{Code: string(wire.RefusedFeature), Reason: err.Error()}
+		return n.cfg.RefusedError(string(wire.RefusedFeature), err.Error())
 	}
 	// All members record f before the log mentions it. In the other order, a member that
 	// lags could be restarted with an earlier release, and apply the log differently.

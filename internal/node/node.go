@@ -54,6 +54,10 @@ type Config struct {
 	// Answer handles the requests that other members send with Ask. If it is nil, the
 	// requests are refused. See muster.Config.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
+
+	// RefusedError and AnswerError create the errors of these names, which package muster defines.
+	RefusedError func(code, reason string) error
+	AnswerError  func(from cluster.NodeID, text string) error
 }
 
 // Node is a running node.

@@ -59,6 +59,18 @@ func TestReleasedAPI(t *testing.T) {
 	}
 }
 
+// go doc shows neither fields nor methods for an alias of an internal type.
+func TestLibraryNamesNoInternalType(t *testing.T) {
+	library := slices.DeleteFunc(publicPackages(t, "../.."), func(p *types.Package) bool {
+		return p.Name() == "kv" || p.Name() == "server"
+	})
+	for line := range strings.Lines(string(listAPI(library))) {
+		if strings.Contains(line, "internal_") {
+			t.Errorf("the API refers to an internal type: %s", line)
+		}
+	}
+}
+
 // The comparison follows a type into other packages, and sees what unexported fields cause.
 func TestAPIComparison(t *testing.T) {
 	const (

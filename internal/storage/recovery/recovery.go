@@ -32,36 +32,23 @@ type Options struct {
 	Outdated bool
 }
 
-// Report describes the data directory of a stopped member.
+// Report is the result of [Inspect]. It is converted to muster.Inspection, which documents the fields.
 type Report struct {
-	Dir         string              `json:"dir"`
-	Name        string              `json:"name"`
-	ID          cluster.NodeID      `json:"id"`
-	Incarnation cluster.Incarnation `json:"incarnation"`
-	Epoch       uint64              `json:"epoch"` // number of starts
+	Dir, Name   string
+	ID          cluster.NodeID
+	Incarnation cluster.Incarnation
+	Epoch       uint64
+	Cluster     string
+	ClusterID   cluster.ClusterID
+	Generation  uint64
+	Stage       string
 
-	Cluster    string            `json:"cluster,omitempty"` // its name; "" if the node is in no cluster, or does not know the name yet
-	ClusterID  cluster.ClusterID `json:"cluster_id"`
-	Generation uint64            `json:"generation"`
-	Stage      string            `json:"stage"` // blank, promised, accepted, member or removed
+	Term, LastTerm, LastIndex, First, Committed, Snapshot uint64
 
-	Term      uint64 `json:"term"` // the highest known term
-	LastTerm  uint64 `json:"last_term"`
-	LastIndex uint64 `json:"last_index"`
-	First     uint64 `json:"first_index"` // of the log; earlier entries are in the snapshot
-	Committed uint64 `json:"committed"`   // as far as this member knows; later entries may have been committed too
-	Snapshot  uint64 `json:"snapshot"`    // index of the newest snapshot; 0: none
-
-	// Members is the membership as of the last log entry, even if that entry is not
-	// committed.
-	Members []cluster.Member    `json:"members"`
-	Removed []cluster.Tombstone `json:"removed,omitempty"`
-	Joint   bool                `json:"joint"` // the log ends in a joint configuration
-
-	// Outdated describes the evidence that a ForceNew on another member has excluded this
-	// member from the cluster. It is empty if there is no such evidence.
-	Outdated string `json:"outdated,omitempty"`
-	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
+	Members         []cluster.Member
+	Removed         []cluster.Tombstone
+	Joint           bool
+	Outdated, Unfit string
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -71,19 +58,12 @@ func (r *Report) Role() cluster.Role {
 	return self.Role
 }
 
-// Compare returns a positive number if r is the better member to re-form the cluster
-// around, because its log is more up to date (Raft thesis, section 3.6.1).
-func (r *Report) Compare(o *Report) int {
-	return cmp.Or(cmp.Compare(r.Generation, o.Generation), cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex))
-}
-
-// Outcome is the result of [ForceNew].
+// Outcome is the result of [ForceNew]; see muster.Reformation.
 type Outcome struct {
-	Report                      // afterwards
-	Kept    uint64              `json:"kept"`    // index of the last entry of the old cluster
-	Unknown uint64              `json:"unknown"` // number of entries up to Kept that were not known to be committed
-	Lost    []cluster.Tombstone `json:"lost"`    // the removed members, sorted by ID
-	Before  bool                `json:"before"`  // an earlier call had already done it
+	Report
+	Kept, Unknown uint64
+	Lost          []cluster.Tombstone
+	Before        bool
 }
 
 // Inspect reads the data directory of a stopped member. Like a starting node, it

@@ -301,15 +301,3 @@ func TestForceNewOutdated(t *testing.T) {
 		t.Fatalf("again: %+v", again)
 	}
 }
-
-// The best survivor has the highest last term, then the longest log.
-func TestCompare(t *testing.T) {
-	reports := []Report{{LastTerm: 2, LastIndex: 9}, {LastTerm: 3, LastIndex: 5}, {LastTerm: 3, LastIndex: 6}, {Generation: 1, LastTerm: 1}}
-	for i := range reports {
-		for k := range reports {
-			if got := reports[i].Compare(&reports[k]); (got > 0) != (i > k) || (got < 0) != (i < k) {
-				t.Errorf("%d against %d: %d", i, k, got)
-			}
-		}
-	}
-}

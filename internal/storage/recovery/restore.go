@@ -25,15 +25,14 @@ type RestoreOptions struct {
 	Seeds   []string // see [member.Restored]
 }
 
-// Restored is the result of [Restore].
+// Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
 type Restored struct {
-	Dir       string            `json:"dir"`
-	Name      string            `json:"name"`
-	ID        cluster.NodeID    `json:"id"`
-	Cluster   string            `json:"cluster"`
-	ClusterID cluster.ClusterID `json:"cluster_id"` // applies if no other node is restored
-	Index     uint64            `json:"index"`      // at which the log begins
-	Backup    string            `json:"backup"`     // equal on nodes that can found a cluster together
+	Dir, Name string
+	ID        cluster.NodeID
+	Cluster   string
+	ClusterID cluster.ClusterID
+	Index     uint64
+	Backup    string
 }
 
 // Restore creates the data directory of a founder of a new cluster, with the state

@@ -1,0 +1,21 @@
+package muster_test
+
+import (
+	"testing"
+
+	"github.com/musterhq/muster"
+)
+
+// The best survivor has the highest last term, then the longest log.
+func TestInspectionCompare(t *testing.T) {
+	reports := []muster.Inspection{
+		{LastTerm: 2, LastIndex: 9}, {LastTerm: 3, LastIndex: 5}, {LastTerm: 3, LastIndex: 6}, {Generation: 1, LastTerm: 1},
+	}
+	for i := range reports {
+		for k := range reports {
+			if got := reports[i].Compare(&reports[k]); (got > 0) != (i > k) || (got < 0) != (i < k) {
+				t.Errorf("%d against %d: %d", i, k, got)
+			}
+		}
+	}
+}
