@@ -109,7 +109,7 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 // checkPeer is like checkAddr for a peer address. It also calls fault if the scheme of s,
 // http or https, contradicts c.PeerTLS.
 func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable bool) {
-	secure := c.PeerTLS.Auto || c.PeerTLS.files()
+	secure := c.PeerTLS.on()
 	switch a := checkAddr(fault, what, s, reachable); {
 	case a.Scheme == "https" && !secure:
 		fault("%s %q: without PeerTLS (--peer-tls-cert or --peer-auto-tls) members speak no TLS; set it, or leave https:// out", what, s)

@@ -1,15 +1,18 @@
 package muster
 
 import (
+	"crypto/x509"
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/pki"
 )
 
-// PeerTLS configures TLS between members. All members must use the same mode: certificate
-// files, Auto, or no TLS. The files are read for each new connection, so that a certificate
-// can be renewed without a restart.
+// PeerTLS configures TLS between members. All members must use the same mode: certificates
+// from files or a Source, Auto, or no TLS. The files are read for each new connection, so that
+// a certificate can be renewed without a restart.
 type PeerTLS struct {
 	// CertFile, KeyFile and CAFile are PEM files: the certificate of this member, its key, and
 	// the certificate of the authority that signs the certificates of all members. Every node
@@ -18,6 +21,11 @@ type PeerTLS struct {
 	// AllowedHostnames is set. A certificate needs the extended key usages for clients and for
 	// servers.
 	CertFile, KeyFile, CAFile string
+
+	// Source supplies the certificate, the authority and the revoked certificates from memory.
+	// It replaces Auto and all files, which must not be set. With SystemRoots, its Roots are
+	// optional, and replace the authorities of the operating system.
+	Source pki.Source
 
 	// SystemRoots replaces CAFile by the authorities that the operating system trusts. A member
 	// that is dialled must have a certificate for the name or address that it advertises. A
@@ -46,7 +54,34 @@ type PeerTLS struct {
 
 func (p PeerTLS) files() bool { return p.CertFile != "" || p.KeyFile != "" || p.CAFile != "" }
 
+func (p PeerTLS) on() bool { return p.files() || p.Source != nil || p.Auto }
+
+// mutual reports whether only nodes with a certificate of the cluster's authority can connect.
+func (p PeerTLS) mutual() bool { return p.on() && !p.Auto && !p.SystemRoots }
+
+func (p PeerTLS) port() certs.Port {
+	return certs.Port{
+		Source: p.Source,
+		Files: certs.Files{
+			Cert: p.CertFile, Key: p.KeyFile,
+			ClientCert: p.ClientCertFile, ClientKey: p.ClientKeyFile,
+			CA: p.CAFile, Revoked: p.CRLFile,
+		},
+		Mutual: p.mutual(), Public: p.SystemRoots,
+		CommonNames: p.AllowedCNs, Hostnames: p.AllowedHostnames,
+	}
+}
+
 func (p PeerTLS) faults(fault func(string, ...any)) {
+	if len(p.AllowedCNs) > 0 && len(p.AllowedHostnames) > 0 {
+		fault("PeerTLS: both AllowedCNs (--peer-cert-allowed-cn) and AllowedHostnames (--peer-cert-allowed-hostname): choose one")
+	}
+	if p.Source != nil {
+		if p.Auto || p.port().Files != (certs.Files{}) {
+			fault("PeerTLS.Source replaces Auto and all files of PeerTLS: set only one of these")
+		}
+		return
+	}
 	if p.files() && (p.CertFile == "" || p.KeyFile == "" || p.CAFile == "" && !p.SystemRoots) {
 		fault("PeerTLS (--peer-tls-cert, --peer-tls-key, --peer-tls-ca): set all three, or none; SystemRoots (--peer-tls-system-roots) replaces the third")
 	}
@@ -65,25 +100,24 @@ func (p PeerTLS) faults(fault func(string, ...any)) {
 	if !p.files() && (p.CRLFile != "" || len(p.AllowedCNs) > 0 || len(p.AllowedHostnames) > 0) {
 		fault("PeerTLS: CRLFile (--peer-crl-file), AllowedCNs (--peer-cert-allowed-cn) and AllowedHostnames (--peer-cert-allowed-hostname) require --peer-tls-cert, --peer-tls-key and --peer-tls-ca")
 	}
-	if len(p.AllowedCNs) > 0 && len(p.AllowedHostnames) > 0 {
-		fault("PeerTLS: both AllowedCNs (--peer-cert-allowed-cn) and AllowedHostnames (--peer-cert-allowed-hostname): choose one")
-	}
 }
 
 // secure returns the network n with the TLS that p configures.
 func (p PeerTLS) secure(n Network) (Network, error) {
-	f := transport.TLS{Cert: p.CertFile, Key: p.KeyFile, CA: p.CAFile, SystemRoots: p.SystemRoots, ClientCert: p.ClientCertFile, ClientKey: p.ClientKeyFile, Revoked: p.CRLFile, CommonNames: p.AllowedCNs, Hostnames: p.AllowedHostnames}
-	switch {
-	case p.Auto:
-		var err error
-		if f, err = transport.SelfSigned(time.Now()); err != nil {
-			return nil, err
-		}
-	case !p.files():
+	if !p.on() {
 		return n, nil
 	}
-	if err := f.Load(); err != nil {
+	port := p.port()
+	if p.Auto {
+		cert, err := certs.SelfSigned(nil, time.Now(), time.Now().AddDate(10, 0, 0))
+		if err != nil {
+			return nil, fmt.Errorf("make a certificate for peers: %w", err)
+		}
+		port.Source = func(x509.ExtKeyUsage) (pki.Credentials, error) { return pki.Credentials{Certificate: cert}, nil }
+		port.Name = "which is self-signed"
+	}
+	if err := port.Check(); err != nil {
 		return nil, configError([]error{fmt.Errorf("PeerTLS: %w", err)})
 	}
-	return transport.Secure(n, f), nil
+	return transport.Secure(n, port), nil
 }

@@ -173,7 +173,7 @@ func (s *starting) nodeConfig() node.Config {
 		Cluster: cfg.Cluster, Mode: mode(cfg), Seeds: cfg.Seeds, Expect: cfg.Expect, Nonce: nonce, Version: Version, Tokens: cfg.tokens(),
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
 		Features:         cfg.features(),
-		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.CAFile != "",
+		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.mutual(),
 		Confidential:     cfg.Confidential,
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,

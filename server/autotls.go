@@ -1,10 +1,13 @@
 package server
 
 import (
-	"crypto/tls"
+	"cmp"
+	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/internal/network/certs"
@@ -26,33 +29,30 @@ func autoTLS(dataDir string, hosts []string, now time.Time) (cert, key string, e
 	if usable(cert, key, hosts, now) {
 		return cert, key, nil
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", "", fmt.Errorf("make a certificate (--auto-tls): %w", err)
-	}
-	certPEM, keyPEM, err := certs.SelfSigned(hosts, now.Add(-time.Hour), now.Add(autoTLSLife))
+	pair, err := certs.SelfSigned(hosts, now, now.Add(autoTLSLife))
 	if err != nil {
 		return "", "", fmt.Errorf("make a certificate (--auto-tls): %w", err)
 	}
+	keyDER, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	err = cmp.Or(err, os.MkdirAll(dir, 0o700))
 	// If the process ends between these two writes, the pair doesn't match and is
 	// replaced at the next start.
-	if err := os.WriteFile(key, keyPEM, 0o600); err != nil {
-		return "", "", fmt.Errorf("save the certificate's key (--auto-tls): %w", err)
+	if err == nil {
+		err = os.WriteFile(key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600)
 	}
-	if err := os.WriteFile(cert, certPEM, 0o644); err != nil { //nolint:gosec // a certificate is public
+	if err == nil {
+		err = os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}), 0o644)
+	}
+	if err != nil {
 		return "", "", fmt.Errorf("save the certificate (--auto-tls): %w", err)
 	}
 	return cert, key, nil
 }
 
 func usable(cert, key string, hosts []string, now time.Time) bool {
-	pair, err := tls.LoadX509KeyPair(cert, key)
+	pair, err := certs.ReadKeyPair(cert, key)
 	if err != nil || now.Add(minAutoTLSLife).After(pair.Leaf.NotAfter) {
 		return false
 	}
-	for _, h := range hosts {
-		if pair.Leaf.VerifyHostname(h) != nil {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(hosts, func(h string) bool { return pair.Leaf.VerifyHostname(h) != nil })
 }

@@ -22,7 +22,7 @@ func (c *Config) confidential(store *kv.Store) bool {
 
 // peerScheme returns the scheme of the members' peer URLs.
 func (c *Config) peerScheme() string {
-	if c.Node.PeerTLS.CertFile != "" || c.Node.PeerTLS.Auto {
+	if p := c.Node.PeerTLS; p.CertFile != "" || p.Auto || p.Source != nil {
 		return "https"
 	}
 	return "http"

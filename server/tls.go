@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/pki"
 )
 
 // TLS configures TLS for clients. The zero value is plain text.
@@ -24,12 +25,15 @@ type TLS struct {
 	// Auto creates a self-signed certificate in the data directory. Connections are
 	// encrypted, but clients can't verify the server.
 	Auto bool
+	// Source supplies the certificate, the authorities and the revoked certificates from
+	// memory. It replaces Auto and all files, which must not be set.
+	Source pki.Source
 
 	// CAFile holds the certificates of the authorities that sign the certificates of
 	// clients and of other members' client ports.
 	CAFile string
-	// ClientAuth refuses clients without a certificate that an authority of CAFile has
-	// signed.
+	// ClientAuth refuses clients without a certificate that an authority of CAFile or
+	// Source has signed.
 	ClientAuth bool
 	// CRLFile lists revoked certificates of clients (X.509, PEM or DER).
 	CRLFile string
@@ -42,7 +46,15 @@ type TLS struct {
 }
 
 // on reports whether TLS is configured.
-func (f TLS) on() bool { return f.CertFile != "" || f.Auto }
+func (f TLS) on() bool { return f.CertFile != "" || f.Auto || f.Source != nil }
+
+func (f TLS) port() certs.Port {
+	return certs.Port{Source: f.Source, Mutual: f.ClientAuth, Hostnames: f.AllowedHostnames, Files: certs.Files{
+		Cert: f.CertFile, Key: f.KeyFile,
+		ClientCert: f.ClientCertFile, ClientKey: f.ClientKeyFile,
+		CA: f.CAFile, Revoked: f.CRLFile,
+	}}
+}
 
 // validate returns all errors that can be found without reading the files.
 func (f TLS) validate() error {
@@ -51,27 +63,30 @@ func (f TLS) validate() error {
 	_, suitesErr := cipherSuites(f.CipherSuites)
 	checksClients := f.CRLFile != "" || len(f.AllowedHostnames) > 0
 	var errs []error
-	for _, rule := range []struct {
-		broken bool
-		text   string
-	}{
-		{(f.CertFile == "") != (f.KeyFile == ""), "--tls-cert and --tls-key: give both, or none"},
-		{f.Auto && f.CertFile != "", "both --auto-tls and --tls-cert: choose one"},
-		{!f.on() && f.KeyFile == "" && (f.CAFile != "" || f.ClientAuth || checksClients), "--tls-ca, --tls-client-auth and what they ask of clients need TLS: give --tls-cert and --tls-key, or --auto-tls"},
-		{(f.ClientCertFile == "") != (f.ClientKeyFile == ""), "--tls-client-cert and --tls-client-key: give both, or none"},
-		{f.ClientCertFile != "" && !f.on(), "--tls-client-cert is for when members speak TLS to clients: give --tls-cert and --tls-key, or --auto-tls"},
-		{f.ClientAuth && f.CAFile == "", "--tls-client-auth: name the authority that signs the clients' certificates with --tls-ca"},
-		{!f.ClientAuth && checksClients, "--client-crl-file and --client-cert-allowed-hostname look at clients' certificates: ask for those with --tls-client-auth"},
-		{loErr != nil, fmt.Sprintf("--tls-min-version %v", loErr)},
-		{hiErr != nil, fmt.Sprintf("--tls-max-version %v", hiErr)},
-		{hi != 0 && lo > hi, fmt.Sprintf("--tls-min-version %s is above --tls-max-version %s", f.MinVersion, f.MaxVersion)},
-		{suitesErr != nil, fmt.Sprintf("--cipher-suites: %v", suitesErr)},
-		{len(f.CipherSuites) > 0 && lo == tls.VersionTLS13, "--cipher-suites is for TLS 1.2, which --tls-min-version TLS1.3 leaves out"},
-	} {
-		if rule.broken {
-			errs = append(errs, errors.New(rule.text))
+	refuse := func(broken bool, format string, args ...any) {
+		if broken {
+			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+	const turnOn = "give --tls-cert and --tls-key, or --auto-tls"
+	if f.Source != nil {
+		refuse(f.Auto || f.port().Files != certs.Files{}, "TLS.Source replaces Auto and all files of TLS: set only one of these")
+	} else {
+		refuse((f.CertFile == "") != (f.KeyFile == ""), "--tls-cert and --tls-key: give both, or none")
+		refuse(f.Auto && f.CertFile != "", "both --auto-tls and --tls-cert: choose one")
+		refuse(!f.on() && f.KeyFile == "" && (f.CAFile != "" || f.ClientAuth || checksClients),
+			"--tls-ca, --tls-client-auth and what they ask of clients need TLS: "+turnOn)
+		refuse((f.ClientCertFile == "") != (f.ClientKeyFile == ""), "--tls-client-cert and --tls-client-key: give both, or none")
+		refuse(f.ClientCertFile != "" && !f.on(), "--tls-client-cert is for when members speak TLS to clients: "+turnOn)
+		refuse(f.ClientAuth && f.CAFile == "", "--tls-client-auth: name the authority that signs the clients' certificates with --tls-ca")
+	}
+	refuse(!f.ClientAuth && checksClients,
+		"--client-crl-file and --client-cert-allowed-hostname look at clients' certificates: ask for those with --tls-client-auth")
+	refuse(loErr != nil, "--tls-min-version %v", loErr)
+	refuse(hiErr != nil, "--tls-max-version %v", hiErr)
+	refuse(hi != 0 && lo > hi, "--tls-min-version %s is above --tls-max-version %s", f.MinVersion, f.MaxVersion)
+	refuse(suitesErr != nil, "--cipher-suites: %v", suitesErr)
+	refuse(len(f.CipherSuites) > 0 && lo == tls.VersionTLS13, "--cipher-suites is for TLS 1.2, which --tls-min-version TLS1.3 leaves out")
 	if len(errs) > 0 {
 		return fmt.Errorf("%w: %w", muster.ErrConfig, errors.Join(errs...))
 	}
@@ -110,99 +125,42 @@ func cipherSuites(names []string) (ids []uint16, err error) {
 	return ids, nil
 }
 
-// tlsFiles holds the content of the files that a [TLS] names.
-type tlsFiles struct {
-	cert tls.Certificate
-	pool *x509.CertPool // nil: no CAFile
-	crl  *x509.RevocationList
-}
-
-func (f TLS) read() (*tlsFiles, error) {
-	cert, err := certs.ReadKeyPair(f.CertFile, f.KeyFile)
-	if err != nil {
-		return nil, fmt.Errorf("certificate %s with key %s: %w", f.CertFile, f.KeyFile, err)
-	}
-	out := &tlsFiles{cert: cert}
-	if f.CAFile != "" {
-		if out.pool, err = certs.ReadPool(f.CAFile); err != nil {
-			return nil, fmt.Errorf("authority of clients: %w", err)
-		}
-	}
-	if f.CRLFile != "" {
-		if out.crl, err = certs.ReadRevoked(f.CRLFile); err != nil {
-			return nil, err
-		}
-	}
-	return out, nil
-}
-
-// check returns an error if the files can't be used.
+// check returns an error if the files or the source can't be used.
 func (f TLS) check() error {
-	if f.CertFile == "" {
-		return nil // with Auto, the files don't exist yet
+	if !f.on() || f.Auto { // with Auto, the files don't exist yet
+		return nil
 	}
-	_, err := f.read()
-	if err == nil {
-		_, err = f.forClient()
-	}
-	if err != nil {
+	if err := f.port().Check(); err != nil {
 		return fmt.Errorf("%w: TLS for clients: %w", muster.ErrConfig, err)
 	}
 	return nil
 }
 
-// forServer reads the files and returns the configuration for one connection of a
-// client. Sessions are not resumed, so that each connection is checked against the
-// current files.
+// forServer returns the configuration for one connection of a client.
 func (f TLS) forServer() (*tls.Config, error) {
-	files, err := f.read()
+	own, err := f.port().Load(x509.ExtKeyUsageServerAuth)
 	if err != nil {
 		return nil, err
 	}
 	lo, _ := tlsVersion(f.MinVersion) // validate has checked these three
-	hi, _ := tlsVersion(f.MaxVersion)
-	suites, _ := cipherSuites(f.CipherSuites)
-	c := &tls.Config{
-		Certificates: []tls.Certificate{files.cert},
-		MinVersion:   max(lo, tls.VersionTLS12), MaxVersion: hi, CipherSuites: suites,
-		SessionTicketsDisabled: true,
-		NextProtos:             []string{"h2", "http/1.1"}, // HTTP/2 if the client offers both
-	}
-	if f.ClientAuth {
-		verifier := certs.Verifier{Revoked: files.crl, RevokedFile: f.CRLFile, Hostnames: f.AllowedHostnames}
-		c.ClientAuth, c.ClientCAs = tls.RequireAndVerifyClientCert, files.pool
-		c.VerifyConnection = func(s tls.ConnectionState) error { return verifier.Check(s.PeerCertificates) }
-	}
+	c := own.ServerConfig(max(lo, tls.VersionTLS12))
+	c.MaxVersion, _ = tlsVersion(f.MaxVersion)
+	c.CipherSuites, _ = cipherSuites(f.CipherSuites)
+	c.NextProtos = []string{"h2", "http/1.1"} // HTTP/2 if the client offers both
 	return c, nil
 }
 
 // forClient returns the configuration for requests to the client port of another member.
-// The responses are shown to people, and no decision depends on them. The other member
-// must have a certificate that an authority of CAFile has signed. Its host name is not
-// checked, because members' addresses change. Without CAFile, connections are only
-// encrypted.
+// The responses are shown to people, and no decision depends on them. If this member has
+// authorities, one of them must have signed the other member's certificate.
 func (f TLS) forClient() (*tls.Config, error) {
-	c := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true} //nolint:gosec // VerifyConnection
 	if !f.on() {
-		return c, nil
+		return &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: true}, nil //nolint:gosec // there is no authority
 	}
-	if f.ClientCertFile != "" {
-		f.CertFile, f.KeyFile = f.ClientCertFile, f.ClientKeyFile
-	}
-	files, err := f.read()
+	own, err := f.port().Load(x509.ExtKeyUsageClientAuth)
 	if err != nil {
-		return nil, fmt.Errorf("this member can't use its TLS files: %w", err)
+		return nil, fmt.Errorf("this member can't load its certificates: %w", err)
 	}
-	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &files.cert, nil }
-	if files.pool != nil {
-		c.VerifyConnection = func(s tls.ConnectionState) error {
-			opt := x509.VerifyOptions{Roots: files.pool, Intermediates: x509.NewCertPool()}
-			for _, c := range s.PeerCertificates[1:] {
-				opt.Intermediates.AddCert(c)
-			}
-			_, err := s.PeerCertificates[0].Verify(opt)
-			return err
-		}
-	}
-	return c, nil
+	own.Revoked, own.Hostnames = nil, nil // these restrict clients, not members
+	return own.ClientConfig(tls.VersionTLS12, ""), nil
 }

@@ -1,9 +1,9 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -138,11 +138,12 @@ func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
 	}
 	needsCert := secure && cfg.TLS.ClientAuth
 	if c := cfg.TLS; needsCert && c.CertFile != "" {
-		pair, err := certs.ReadKeyPair(cmp.Or(c.ClientCertFile, c.CertFile), cmp.Or(c.ClientKeyFile, c.KeyFile))
+		files := certs.Files{Cert: c.CertFile, Key: c.KeyFile, ClientCert: c.ClientCertFile, ClientKey: c.ClientKeyFile}
+		own, err := files.Load(x509.ExtKeyUsageClientAuth)
 		if err != nil {
 			return err
 		}
-		transport.TLSClientConfig.Certificates = []tls.Certificate{pair}
+		transport.TLSClientConfig.Certificates = []tls.Certificate{own.Certificate}
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

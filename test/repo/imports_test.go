@@ -11,7 +11,7 @@ const (
 	// small are packages that know nothing of muster.
 	small = "internal/address internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
-	public = ". cluster event statemachine discovery "
+	public = ". cluster event statemachine discovery pki "
 	// formats are the files that kv and the server both read.
 	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/migrationstate "
 	// files is access to the disk, which knows nothing of Raft.
@@ -22,6 +22,7 @@ const (
 // A package belongs to the deepest folder that is listed. "." is only the root package.
 var allowed = map[string]string{
 	"cluster":           "",
+	"pki":               "",
 	"statemachine":      "",
 	"event":             "cluster",
 	"discovery":         small,
@@ -29,7 +30,7 @@ var allowed = map[string]string{
 	"internal/textfile": "",
 	"internal/timeline": "",
 	"internal/wait":     "",
-	"internal/network":  small + "cluster",
+	"internal/network":  small + "cluster pki",
 	"internal/diagnose": "cluster event internal/network/wire",
 	"internal/core":     "cluster event internal/diagnose internal/network/wire",
 	"internal/storage":  "cluster event internal/diagnose internal/network/wire",

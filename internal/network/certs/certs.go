@@ -1,64 +1,160 @@
-// Package certs reads the files for TLS, checks revocation lists and the names in certificates,
-// and creates self-signed certificates.
-//
-// Package server uses it for the client port, and package transport for the
-// peer port.
+// Package certs provides TLS for the peer port and the client port: it loads credentials
+// from files or from a [pki.Source], checks the certificates of the other side, and creates
+// self-signed certificates.
 package certs
 
 import (
+	"cmp"
+	"crypto"
+	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/musterhq/muster/pki"
 )
 
-// Verifier checks certificates in addition to the standard checks of package crypto/x509. The zero
-// value accepts all.
-type Verifier struct {
-	Revoked     *x509.RevocationList // nil if there is no revocation list
-	RevokedFile string               // path of that list, for errors
-	CommonNames []string             // allowed common names; empty allows all
-	Hostnames   []string             // names or IP addresses, at least one of which must be in the certificate; empty allows all
+// Port says where the credentials of a port come from, and whom the port accepts.
+type Port struct {
+	Source pki.Source // nil: Files is the source
+	Files  Files
+	Name   string // identifies the own certificate in messages; may be empty
+
+	// Mutual requires diallers to show a certificate. The source must then have roots.
+	Mutual bool
+	// Public requires the certificate of an acceptor to be valid for the host that was
+	// dialled. If the source has no roots, those of the operating system apply.
+	Public bool
+
+	CommonNames []string // allowed common names; empty allows all
+	Hostnames   []string // names or IP addresses, at least one of which must be in the certificate; empty allows all
 }
 
-// Check returns an error if the peer must be rejected. The first certificate of
-// chain is the peer's own. A revoked certificate anywhere in the chain is an
-// error.
-func (j Verifier) Check(chain []*x509.Certificate) error {
-	if len(chain) == 0 {
-		return nil // the TLS configuration decides whether a certificate is required
+// Handshake holds the credentials for one connection.
+type Handshake struct {
+	Port
+	pki.Credentials
+	revokedBy string // identifies the list of revoked certificates in messages
+}
+
+// Load asks the source for its current credentials. usage is as in [pki.Source].
+func (p Port) Load(usage x509.ExtKeyUsage) (h *Handshake, err error) {
+	h = &Handshake{Port: p, revokedBy: "by the source"}
+	h.Name = cmp.Or(p.Name, "from its source")
+	source := p.Source
+	if source == nil {
+		source, h.revokedBy = p.Files.Load, p.Files.Revoked
+		h.Name, _ = p.Files.pair(usage)
 	}
-	for _, c := range chain {
-		if j.Revoked != nil && slices.ContainsFunc(j.Revoked.RevokedCertificateEntries, func(r x509.RevocationListEntry) bool {
-			return r.SerialNumber.Cmp(c.SerialNumber) == 0
-		}) {
-			return fmt.Errorf("the certificate of %s, serial number %s, was revoked (%s)", c.Subject, c.SerialNumber, j.RevokedFile)
+	if h.Credentials, err = source(usage); err != nil {
+		return nil, err
+	}
+	return h, h.validate()
+}
+
+// Check returns an error unless the credentials for both sides can be loaded.
+func (p Port) Check() error {
+	_, err := p.Load(x509.ExtKeyUsageServerAuth)
+	if err == nil {
+		_, err = p.Load(x509.ExtKeyUsageClientAuth)
+	}
+	return err
+}
+
+// validate returns an error if the source has returned incomplete credentials. It sets
+// the certificate's Leaf.
+func (h *Handshake) validate() (err error) {
+	own := &h.Certificate
+	key, ok := own.PrivateKey.(crypto.Signer)
+	switch {
+	case len(own.Certificate) == 0 || !ok:
+		return errors.New("the source returned no certificate with a private key")
+	case h.Mutual && h.Roots == nil:
+		// Package tls would use the system's authorities, which sign for everybody.
+		return errors.New("the source returned no Roots to verify the other side with")
+	case slices.ContainsFunc(h.Revoked, func(r x509.RevocationListEntry) bool { return r.SerialNumber == nil }):
+		return errors.New("the source returned a revoked certificate without a serial number")
+	}
+	if own.Leaf == nil {
+		if own.Leaf, err = x509.ParseCertificate(own.Certificate[0]); err != nil {
+			return fmt.Errorf("the source returned an invalid certificate: %w", err)
 		}
 	}
-	own := chain[0]
-	if len(j.CommonNames) > 0 && !slices.Contains(j.CommonNames, own.Subject.CommonName) {
-		return fmt.Errorf("the common name of the certificate of %s is not allowed (allowed: %s)", own.Subject, strings.Join(j.CommonNames, ", "))
-	}
-	if len(j.Hostnames) > 0 && !slices.ContainsFunc(j.Hostnames, func(name string) bool { return own.VerifyHostname(name) == nil }) {
-		return fmt.Errorf("the certificate of %s has none of the allowed names (%s)", own.Subject, strings.Join(j.Hostnames, ", "))
+	if public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool }); ok && !public.Equal(own.Leaf.PublicKey) {
+		return errors.New("the source returned a private key that doesn't match the certificate")
 	}
 	return nil
 }
 
-// ReadRevoked reads a certificate revocation list in PEM or DER. Like etcd, it
-// checks neither the signature nor the age of the list.
-func ReadRevoked(path string) (*x509.RevocationList, error) {
-	b, err := ReadFile(path)
-	if err != nil {
-		return nil, fmt.Errorf("revoked certificates: %w", err)
+// ServerConfig returns the configuration for accepting the connection.
+func (h *Handshake) ServerConfig(minVersion uint16) *tls.Config {
+	// A resumed session would not be checked against the current credentials.
+	c := &tls.Config{MinVersion: minVersion, Certificates: []tls.Certificate{h.Certificate}, SessionTicketsDisabled: true}
+	if h.Mutual {
+		c.ClientAuth, c.ClientCAs, c.VerifyConnection = tls.RequireAndVerifyClientCert, h.Roots, h.checkAllowed
 	}
-	if block, _ := pem.Decode(b); block != nil {
-		b = block.Bytes
+	return c
+}
+
+// ClientConfig returns the configuration for dialling host. Unless the port is Public, the
+// acceptor's certificate need not name the host, because members change their addresses.
+// Without roots, such a connection is only encrypted.
+func (h *Handshake) ClientConfig(minVersion uint16, host string) *tls.Config {
+	c := &tls.Config{
+		MinVersion: minVersion,
+		ServerName: host,
+		// Without this function, package tls would not send a certificate of an authority that
+		// the acceptor doesn't know, and the acceptor could not explain the refusal.
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &h.Certificate, nil },
+		InsecureSkipVerify:   true, //nolint:gosec // verifyServer verifies the certificate
 	}
-	crl, err := x509.ParseRevocationList(b)
-	if err != nil {
-		return nil, fmt.Errorf("revoked certificates: %s: %w", path, err)
+	if h.Roots != nil || h.Public {
+		c.VerifyConnection = func(s tls.ConnectionState) error { return h.verifyServer(s, host) }
 	}
-	return crl, nil
+	return c
+}
+
+// verifyServer verifies the certificate of the acceptor. Package tls has made sure that
+// there is one.
+func (h *Handshake) verifyServer(s tls.ConnectionState, host string) error {
+	opt := x509.VerifyOptions{Roots: h.Roots, Intermediates: x509.NewCertPool()} // the default usage is ServerAuth
+	for _, cert := range s.PeerCertificates[1:] {
+		opt.Intermediates.AddCert(cert)
+	}
+	if h.Public {
+		opt.DNSName = host // a public authority signs for everybody, so only the name identifies a member
+	}
+	if _, err := s.PeerCertificates[0].Verify(opt); err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
+	}
+	return h.checkAllowed(s)
+}
+
+// ForbiddenError is the error for a valid certificate that was revoked, or has none of the
+// allowed names. Its text names the certificate.
+type ForbiddenError struct{ error }
+
+func forbidden(format string, args ...any) error { return &ForbiddenError{fmt.Errorf(format, args...)} }
+
+// checkAllowed returns a *[ForbiddenError] if the other side must be refused although its
+// chain is valid. A revoked certificate anywhere in the chain is an error.
+func (h *Handshake) checkAllowed(s tls.ConnectionState) error {
+	for _, c := range s.PeerCertificates {
+		if slices.ContainsFunc(h.Revoked, func(r x509.RevocationListEntry) bool {
+			return r.SerialNumber.Cmp(c.SerialNumber) == 0
+		}) {
+			return forbidden("the certificate of %s, serial number %s, was revoked (%s)", c.Subject, c.SerialNumber, h.revokedBy)
+		}
+	}
+	leaf := s.PeerCertificates[0]
+	if len(h.CommonNames) > 0 && !slices.Contains(h.CommonNames, leaf.Subject.CommonName) {
+		allowed := strings.Join(h.CommonNames, ", ")
+		return forbidden("the common name of the certificate of %s is not allowed (allowed: %s)", leaf.Subject, allowed)
+	}
+	if len(h.Hostnames) > 0 && !slices.ContainsFunc(h.Hostnames, func(name string) bool { return leaf.VerifyHostname(name) == nil }) {
+		return forbidden("the certificate of %s has none of the allowed names (%s)", leaf.Subject, strings.Join(h.Hostnames, ", "))
+	}
+	return nil
 }

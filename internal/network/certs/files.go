@@ -4,11 +4,48 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"strings"
 
 	"github.com/musterhq/muster/internal/textfile"
+	"github.com/musterhq/muster/pki"
 )
+
+// Files names the files of a port. Only Cert and Key are required.
+type Files struct {
+	Cert, Key             string // in PEM
+	ClientCert, ClientKey string // replace Cert and Key on connections that the member dials
+	CA                    string // the authorities, in PEM
+	Revoked               string // a certificate revocation list, in PEM or DER
+}
+
+// Load reads the files. It is a [pki.Source].
+func (f Files) Load(usage x509.ExtKeyUsage) (c pki.Credentials, err error) {
+	cert, key := f.pair(usage)
+	if c.Certificate, err = ReadKeyPair(cert, key); err != nil {
+		return c, fmt.Errorf("certificate %s with key %s: %w", cert, key, err)
+	}
+	if f.CA != "" {
+		if c.Roots, err = ReadPool(f.CA); err != nil {
+			return c, fmt.Errorf("authority: %w", err)
+		}
+	}
+	if f.Revoked != "" {
+		if c.Revoked, err = readRevoked(f.Revoked); err != nil {
+			return c, fmt.Errorf("revoked certificates: %w", err)
+		}
+	}
+	return c, nil
+}
+
+// pair returns the files of the member's own certificate for a usage.
+func (f Files) pair(usage x509.ExtKeyUsage) (cert, key string) {
+	if usage == x509.ExtKeyUsageClientAuth && f.ClientCert != "" {
+		return f.ClientCert, f.ClientKey
+	}
+	return f.Cert, f.Key
+}
 
 // maxFile is the size limit for files of certificates and keys, in bytes. Lists
 // of revoked certificates are the largest.
@@ -57,4 +94,21 @@ func ReadPool(path string) (*x509.CertPool, error) {
 		return nil, fmt.Errorf("%s holds no certificate in PEM", path)
 	}
 	return pool, nil
+}
+
+// readRevoked reads a certificate revocation list. Like etcd, it checks neither the
+// signature nor the age of the list.
+func readRevoked(path string) ([]x509.RevocationListEntry, error) {
+	b, err := ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if block, _ := pem.Decode(b); block != nil {
+		b = block.Bytes
+	}
+	crl, err := x509.ParseRevocationList(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return crl.RevokedCertificateEntries, nil
 }

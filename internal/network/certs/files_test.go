@@ -1,6 +1,7 @@
 package certs_test
 
 import (
+	"crypto/x509"
 	"encoding/binary"
 	"os"
 	"strings"
@@ -47,8 +48,9 @@ func TestFilesFromOtherPrograms(t *testing.T) {
 		if _, err := certs.ReadPool(ca.File); err != nil {
 			t.Errorf("%s: authority: %v", name, err)
 		}
-		if list, err := certs.ReadRevoked(revoked); err != nil || len(list.RevokedCertificateEntries) != 1 {
-			t.Errorf("%s: revoked certificates: %v, %v", name, list, err)
+		files := certs.Files{Cert: pair.Cert, Key: pair.Key, Revoked: revoked}
+		if c, err := files.Load(x509.ExtKeyUsageServerAuth); err != nil || len(c.Revoked) != 1 {
+			t.Errorf("%s: revoked certificates: %v, %v", name, c.Revoked, err)
 		}
 	}
 }

@@ -4,28 +4,23 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
-	"math/big"
 	"net"
 	"time"
 )
 
-// SelfSigned returns a new self-signed certificate and its key, both in PEM. It
-// is valid for the given host names and IP addresses, for servers and clients.
-func SelfSigned(hosts []string, from, to time.Time) (certPEM, keyPEM []byte, err error) {
+// SelfSigned returns a new self-signed certificate for servers and clients with the given
+// host names and IP addresses. It becomes valid an hour before now, because clocks differ.
+func SelfSigned(hosts []string, now, expires time.Time) (tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, err
+		return tls.Certificate{}, err
 	}
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return nil, nil, err
-	}
-	tmpl := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{Organization: []string{"muster"}},
-		NotBefore: from, NotAfter: to,
+	tmpl := &x509.Certificate{ // package x509 draws the serial number
+		Subject:   pkix.Name{Organization: []string{"muster"}},
+		NotBefore: now.Add(-time.Hour), NotAfter: expires,
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		IsCA:        true, BasicConstraintsValid: true, // so that clients can use it as their certificate authority
@@ -38,12 +33,5 @@ func SelfSigned(hosts []string, from, to time.Time) (certPEM, keyPEM []byte, err
 		}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
-	if err != nil {
-		return nil, nil, err
-	}
-	raw, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return nil, nil, err
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw}), nil
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }

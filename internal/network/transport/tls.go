@@ -11,37 +11,34 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // Secure returns a network that uses TLS on the connections of n.
-func Secure(n Network, f TLS) Network { return secureNetwork{n, f} }
+func Secure(n Network, p certs.Port) Network { return secureNetwork{n, p} }
 
 type secureNetwork struct {
 	Network
-	files TLS
+	port certs.Port
 }
 
 // Dial implements [Network]. It returns after the handshake. With TLS 1.3, the
 // acceptor may still refuse this node's certificate afterwards.
 func (n secureNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	own, err := n.files.load(true)
+	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
-		return nil, unusableFiles(err)
+		return nil, err
+	}
+	own, err := load(n.port, x509.ExtKeyUsageClientAuth)
+	if err != nil {
+		return nil, err
 	}
 	raw, err := n.Network.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	cfg := own.config()
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		raw.Close()
-		return nil, err
-	}
-	cfg.ServerName = host
-	cfg.VerifyConnection = func(s tls.ConnectionState) error { return own.verifyServer(s, host) }
-	c := &tlsConn{Conn: tls.Client(raw, cfg), raw: raw, own: own}
+	c := &tlsConn{Conn: tls.Client(raw, own.ClientConfig(tls.VersionTLS13, host)), raw: raw, own: own}
 	if err := c.HandshakeContext(ctx); err != nil {
 		err = c.explain(err)
 		raw.Close()
@@ -56,12 +53,12 @@ func (n secureNetwork) Listen(addr string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	return secureListener{l, n.files}, nil
+	return secureListener{l, n.port}, nil
 }
 
 type secureListener struct {
 	net.Listener
-	files TLS
+	port certs.Port
 }
 
 // Accept implements [net.Listener]. The handshake takes place at the first Read.
@@ -71,19 +68,26 @@ func (l secureListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	c := &tlsConn{raw: raw, inbound: true}
-	c.Conn = tls.Server(raw, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		own, err := l.files.load(false)
-		if err != nil {
-			return nil, unusableFiles(err)
+	config := func(*tls.ClientHelloInfo) (_ *tls.Config, err error) {
+		if c.own, err = load(l.port, x509.ExtKeyUsageServerAuth); err != nil {
+			return nil, err
 		}
-		c.own = own
-		return own.config(), nil
-	}})
+		return c.own.ServerConfig(tls.VersionTLS13), nil
+	}
+	c.Conn = tls.Server(raw, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: config})
 	return c, nil
 }
 
-func unusableFiles(err error) error {
-	return ownRefusal(wire.RefusedTLSFiles, "this node can't use its TLS files: "+err.Error())
+// load returns the credentials for one connection, or a refusal.
+func load(p certs.Port, usage x509.ExtKeyUsage) (*certs.Handshake, error) {
+	own, err := p.Load(usage)
+	switch {
+	case err == nil:
+		return own, nil
+	case p.Source != nil:
+		return nil, ownRefusal(wire.RefusedTLSFiles, "this node can't use its source of certificates: "+err.Error())
+	}
+	return nil, ownRefusal(wire.RefusedTLSFiles, "this node can't use its TLS files: "+err.Error())
 }
 
 // ownRefusal returns the error for a connection that this node refuses.
@@ -96,8 +100,8 @@ type tlsConn struct {
 	*tls.Conn
 	raw     net.Conn
 	inbound bool
-	own     *credentials // set by the handshake
-	refused sync.Once    // refuse was called
+	own     *certs.Handshake // set by the handshake
+	refused sync.Once        // refuse was called
 }
 
 func (c *tlsConn) Read(p []byte) (int, error) {
@@ -125,6 +129,9 @@ func (c *tlsConn) explain(err error) error {
 			c.refuse(&wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "the other side uses TLS, and this node plain text"})
 		}
 		return ownRefusal(wire.RefusedTLSExpected, "the other side speaks plain text (or is not muster), and this node uses TLS")
+	case errors.As(err, new(*certs.ForbiddenError)):
+		c.refuse(nil)
+		return ownRefusal(wire.RefusedTLSCertificate, err.Error())
 	case errors.As(err, &invalid):
 		code, reason := explainCertificate(invalid, time.Now())
 		c.refuse(nil)
@@ -149,9 +156,6 @@ func (c *tlsConn) refuse(r *wire.Refusal) {
 
 // explainCertificate returns why this node refuses the certificate of a peer.
 func explainCertificate(err *tls.CertificateVerificationError, now time.Time) (wire.RefusalCode, string) {
-	if forbidden, ok := errors.AsType[*forbiddenError](err.Err); ok {
-		return wire.RefusedTLSCertificate, forbidden.Error()
-	}
 	name := "its certificate "
 	if len(err.UnverifiedCertificates) > 0 {
 		name += fmt.Sprintf("(of %s) ", err.UnverifiedCertificates[0].Subject)
@@ -163,7 +167,8 @@ func explainCertificate(err *tls.CertificateVerificationError, now time.Time) (w
 			return code, name + reason
 		}
 	case errors.As(err.Err, new(x509.UnknownAuthorityError)):
-		return wire.RefusedTLSAuthority, name + "is signed by an authority that this node doesn't know: " + err.UnverifiedCertificates[0].Issuer.String()
+		issuer := err.UnverifiedCertificates[0].Issuer.String()
+		return wire.RefusedTLSAuthority, name + "is signed by an authority that this node doesn't know: " + issuer
 	}
 	return wire.RefusedTLSCertificate, name + "is not accepted: " + err.Err.Error()
 }
@@ -196,15 +201,17 @@ func (c *tlsConn) explainAlert(alert, err error) error {
 	if c.own == nil || !is(alertBadCertificate) && !is(alertExpired) && !is(alertUnknown) && !is(alertUnknownCA) {
 		return err
 	}
-	leaf, file := c.own.cert.Leaf, c.own.name
+	leaf, own := c.own.Certificate.Leaf, c.own.Name
 	code, reason := checkTime(leaf, time.Now())
 	switch {
 	case code != "":
-		reason = fmt.Sprintf("this node's own certificate, %s, %s", file, reason)
+		reason = fmt.Sprintf("this node's own certificate, %s, %s", own, reason)
 	case is(alertUnknownCA):
-		code, reason = wire.RefusedTLSAuthority, fmt.Sprintf("it doesn't know the authority that signed this node's certificate, %s: %s", file, leaf.Issuer)
+		code = wire.RefusedTLSAuthority
+		reason = fmt.Sprintf("it doesn't know the authority that signed this node's certificate, %s: %s", own, leaf.Issuer)
 	default:
-		code, reason = wire.RefusedTLSCertificate, fmt.Sprintf("it doesn't accept this node's certificate, %s (%s); the other side shows the reason", file, alert)
+		code = wire.RefusedTLSCertificate
+		reason = fmt.Sprintf("it doesn't accept this node's certificate, %s (%s); the other side shows the reason", own, alert)
 	}
 	return &wire.Refusal{Code: code, Reason: reason}
 }

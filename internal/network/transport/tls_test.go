@@ -15,8 +15,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/pki"
 )
 
 // turnedTo notes what a transport says of connections that came to nothing.
@@ -54,8 +56,8 @@ func (x *turnedTo) find(ok func(TLSFailure) bool) bool {
 	return false
 }
 
-func files(a *testcert.Authority, p testcert.Pair) TLS {
-	return TLS{Cert: p.Cert, Key: p.Key, CA: a.File}
+func files(a *testcert.Authority, p testcert.Pair) certs.Port {
+	return certs.Port{Files: certs.Files{Cert: p.Cert, Key: p.Key, CA: a.File}, Mutual: true}
 }
 
 // Whatever is wrong with certificates, both sides say it in words, whether over
@@ -63,50 +65,45 @@ func files(a *testcert.Authority, p testcert.Pair) TLS {
 func TestTLSTrouble(t *testing.T) {
 	const hour = time.Hour
 	ours, foreign := testcert.New(t, "ours"), testcert.New(t, "foreign")
-	good := func(name string) TLS { return files(ours, ours.Issue(name, -hour, hour)) }
+	good := func(name string) certs.Port { return files(ours, ours.Issue(name, -hour, hour)) }
 	missing := good("missing")
-	if err := os.Remove(missing.Key); err != nil {
+	if err := os.Remove(missing.Files.Key); err != nil {
 		t.Fatal(err)
 	}
-	own := func() TLS {
-		f, err := SelfSigned(time.Now())
+	own := func() certs.Port {
+		cert, err := certs.SelfSigned(nil, time.Now(), time.Now().Add(hour))
 		if err != nil {
 			t.Fatal(err)
 		}
-		return f
+		return certs.Port{Source: func(x509.ExtKeyUsage) (pki.Credentials, error) { return pki.Credentials{Certificate: cert}, nil }}
 	}
 	bad, crl := ours.Issue("bad", -hour, hour), filepath.Join(t.TempDir(), "crl")
 	badB := ours.Issue("b", -hour, hour)
 	ours.Revoke(crl, bad, badB)
-	revoking := func(f TLS) TLS { f.Revoked = crl; return f }
-	only := func(f TLS, cns, hosts []string) TLS { f.CommonNames, f.Hostnames = cns, hosts; return f }
+	revoking := func(f certs.Port) certs.Port { f.Files.Revoked = crl; return f }
+	only := func(f certs.Port, cns, hosts []string) certs.Port { f.CommonNames, f.Hostnames = cns, hosts; return f }
 	none := revoking(good("none"))
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
-	two := func(name string) TLS {
+	two := func(name string) certs.Port {
 		f, mine := files(ours, ours.Issue(name, -hour, hour, server)), ours.Issue(name+"-client", -hour, hour, client)
-		f.ClientCert, f.ClientKey = mine.Cert, mine.Key
+		f.Files.ClientCert, f.Files.ClientKey = mine.Cert, mine.Key
 		return f
 	}
 	stale := good("stale")
 	old := ours.Issue("old", -2*hour, -hour)
 	lost := good("lost")
-	lost.ClientCert, lost.ClientKey = "nowhere", "nowhere"
-	stale.ClientCert, stale.ClientKey = old.Cert, old.Key
-	none.Revoked += "x"
-	public := func(name string, trusts *testcert.Authority) TLS {
-		b, err := os.ReadFile(trusts.File)
-		if err != nil {
-			t.Fatal(err)
-		}
-		f := files(ours, ours.Issue(name, -hour, hour, server))
-		f.CA, f.SystemRoots, f.roots = "", true, x509.NewCertPool()
-		f.roots.AppendCertsFromPEM(b)
+	lost.Files.ClientCert, lost.Files.ClientKey = "nowhere", "nowhere"
+	stale.Files.ClientCert, stale.Files.ClientKey = old.Cert, old.Key
+	none.Files.Revoked += "x"
+	public := func(name string, trusts *testcert.Authority) certs.Port {
+		f := files(trusts, ours.Issue(name, -hour, hour, server)) // its roots stand for the system's
+		f.Mutual, f.Public = false, true
 		return f
 	}
-	plain := TLS{}
+	plain := certs.Port{}
 	for _, c := range []struct {
 		name               string
-		dialler, acceptor  TLS
+		dialler, acceptor  certs.Port
 		atDialler, atOther wire.RefusalCode // "": fine
 		words              string           // at one side
 	}{
@@ -152,10 +149,10 @@ func TestTLSTrouble(t *testing.T) {
 					m := NewMemory()
 					from, to, at = m.Node("a"), m.Node("b"), "b:1"
 				}
-				if c.dialler.Cert != "" {
+				if c.dialler.Files.Cert != "" || c.dialler.Source != nil {
 					from = Secure(from, c.dialler)
 				}
-				if c.acceptor.Cert != "" {
+				if c.acceptor.Files.Cert != "" || c.acceptor.Source != nil {
 					to = Secure(to, c.acceptor)
 				}
 				l, err := to.Listen(at)
@@ -205,17 +202,28 @@ func TestTLSTrouble(t *testing.T) {
 	}
 }
 
+// Without roots, a public port verifies with the system's authorities. These don't include the test's.
+func TestPublicPortWithoutRootsVerifies(t *testing.T) {
+	p, m := testcert.New(t, "ca").Issue("b", -time.Hour, time.Hour), NewMemory()
+	port := certs.Port{Files: certs.Files{Cert: p.Cert, Key: p.Key}, Public: true}
+	l, err := Secure(m.Node("b"), port).Listen("b:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	acceptor := New(Config{Network: m.Node("b"), Listener: l, Handler: &node{id: 2}})
+	acceptor.Start()
+	defer acceptor.Close()
+	if _, err := Secure(m.Node("a"), port).Dial(t.Context(), "b:1"); !errors.As(err, new(*OwnRefusal)) {
+		t.Errorf("Dial: %v, want a refusal", err)
+	}
+}
+
 // With the authorities of the system, which sign for everybody, a certificate has
 // to be for the host that is dialled: else whoever has one from them is a member.
 func TestTLSOfTheSystemIsForTheHost(t *testing.T) {
 	ca, m := testcert.New(t, "ca"), NewMemory()
-	b, err := os.ReadFile(ca.File)
-	if err != nil {
-		t.Fatal(err)
-	}
-	f := files(ca, ca.Issue("b", -time.Hour, time.Hour))
-	f.CA, f.SystemRoots, f.roots = "", true, x509.NewCertPool()
-	f.roots.AppendCertsFromPEM(b)
+	f := files(ca, ca.Issue("b", -time.Hour, time.Hour)) // its roots stand for the system's
+	f.Mutual, f.Public = false, true
 	for host, want := range map[string]wire.RefusalCode{"b": "", "c": wire.RefusedTLSCertificate} {
 		l, err := Secure(m.Node(host), f).Listen(host + ":1")
 		if err != nil {

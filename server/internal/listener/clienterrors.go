@@ -48,7 +48,7 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 			_, _ = io.WriteString(secure.NetConn(), "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n"+SpeaksTLS+": use https://\n")
 		}
 	case errors.As(err, &own):
-		e.failedHandshake.Do(func() { e.log.Error("clients can't connect: this server can't use its TLS files", "err", own.error) })
+		e.failedHandshake.Do(func() { e.log.Error("clients can't connect: this server can't load its certificates", "err", own.error) })
 	default:
 		e.failedHandshake.Do(func() { e.log.Warn("a client's TLS handshake failed", "from", from, "err", err) })
 	}
