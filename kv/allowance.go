@@ -3,9 +3,6 @@ package kv
 import (
 	"fmt"
 	"math"
-	"unsafe"
-
-	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
 // SizeError is returned by [Store.RangeWithin] and [Store.ReadTxnWithin] if a request needs
@@ -24,9 +21,6 @@ func (e *SizeError) Error() string {
 type allowance struct{ limit, needed int64 }
 
 func unlimited() allowance { return allowance{limit: math.MaxInt64} }
-
-// kvMemory is the memory of one key in a response, without the bytes of key and value.
-const kvMemory = int(unsafe.Sizeof(mvccpb.KeyValue{}) + unsafe.Sizeof(&mvccpb.KeyValue{}))
 
 // take counts n bytes, and reports whether the request may allocate them.
 func (a *allowance) take(n int) bool {

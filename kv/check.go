@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // MaxTxnOps is the default limit for the number of compares, and of operations in each
@@ -122,17 +122,17 @@ func checkOp(op *pb.RequestOp, maxOps int) error {
 // with the deletes of earlier nested transactions only, not of later ones. And a
 // delete of all keys from a key on (range_end "\x00") is treated as an empty range
 // that overlaps with nothing.
-func checkWrites(ops []*pb.RequestOp) (puts map[string]bool, dels mvcc.Spans, err error) {
-	var deleted []mvcc.Span
+func checkWrites(ops []*pb.RequestOp) (puts map[string]bool, dels keyrange.Spans, err error) {
+	var deleted []keyrange.Span
 	for _, op := range ops {
 		d := op.GetRequestDeleteRange()
-		if span := mvcc.SpanOf(d.GetKey(), d.GetRangeEnd()); d != nil && (span.Single || span.To != nil) {
+		if span := keyrange.Of(d.GetKey(), d.GetRangeEnd()); d != nil && (span.Single || span.To != nil) {
 			deleted = append(deleted, span)
 		}
 	}
 	dels = dels.With(deleted...)
 	puts = map[string]bool{}
-	conflicts := func(key []byte) bool { return puts[string(key)] || dels.Contains(mvcc.SpanOf(key, nil)) }
+	conflicts := func(key []byte) bool { return puts[string(key)] || dels.Contains(keyrange.Of(key, nil)) }
 	for _, op := range ops {
 		t := op.GetRequestTxn()
 		if t == nil {

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -81,11 +82,7 @@ func readState(db pebble.Reader, opt *pebble.IterOptions) (st *state, err error)
 	if err != nil {
 		return nil, err
 	}
-	defer func() {
-		if cerr := it.Close(); err == nil {
-			err = cerr
-		}
-	}()
+	defer func() { err = cmp.Or(err, it.Close()) }()
 	if !it.SeekPrefixGE(stateKey) {
 		if err := it.Error(); err != nil {
 			return nil, err

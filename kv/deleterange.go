@@ -1,13 +1,13 @@
 package kv
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -27,7 +27,7 @@ func (a *applier) runDelete(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, 
 func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	resp := &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
 	a.counters.deletes.Add(1)
-	rest := mvcc.SpanOf(r.GetKey(), r.GetRangeEnd())
+	rest := keyrange.Of(r.GetKey(), r.GetRangeEnd())
 	leases := detachedLeases{span: rest}
 	var previous *[]*mvccpb.KeyValue
 	if a.wanted && r.GetPrevKv() {
@@ -69,7 +69,7 @@ type leasedKey struct {
 // previous is nil, it also appends them to *previous, with their values. next is the key at which
 // to continue, or nil at the end of s. The keys are valid until the batch is written. They are
 // collected first because deleting them during the scan would invalidate the scan.
-func (a *applier) keysToDelete(s mvcc.Span, previous *[]*mvccpb.KeyValue) (keys []leasedKey, next []byte, err error) {
+func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (keys []leasedKey, next []byte, err error) {
 	room := a.batchRoom()
 	err = a.scan(context.Background(), s, a.rev, previous != nil, func(c *mvcc.Change) (bool, error) {
 		keys = append(keys, leasedKey{a.pending.arena.clone(c.Key), c.Lease})
@@ -79,7 +79,7 @@ func (a *applier) keysToDelete(s mvcc.Span, previous *[]*mvccpb.KeyValue) (keys 
 		if room -= mvcc.BatchBytes(c.Key, nil); room > 0 || s.Single {
 			return true, nil
 		}
-		next = append(bytes.Clone(c.Key), 0)
+		next = keyrange.After(c.Key)
 		return false, nil
 	})
 	return keys, next, err
@@ -89,7 +89,7 @@ func (a *applier) keysToDelete(s mvcc.Span, previous *[]*mvccpb.KeyValue) (keys 
 // memory, an Apply call that has already detached many keys from their leases records
 // only the lease IDs, and detachRanges later detaches the keys in bulk.
 type detachedLeases struct {
-	span   mvcc.Span // the deleted range; single keys are always detached one by one
+	span   keyrange.Span // the deleted range; single keys are always detached one by one
 	leases map[int64]struct{}
 }
 
@@ -115,13 +115,13 @@ func (a *applier) detachRanges(d detachedLeases) {
 	if len(d.leases) == 0 {
 		return
 	}
-	var ranges []mvcc.Span
+	var ranges []keyrange.Span
 	for lease := range d.leases {
 		_, end := mvcc.AttachmentBounds(lease)
 		if d.span.To != nil {
 			end = mvcc.AppendAttachment(nil, lease, d.span.To)
 		}
-		ranges = append(ranges, mvcc.Span{From: mvcc.AppendAttachment(nil, lease, d.span.From), To: end})
+		ranges = append(ranges, keyrange.Span{From: mvcc.AppendAttachment(nil, lease, d.span.From), To: end})
 	}
 	a.deleteUnversionedRanges(ranges, func(yield func(string) bool) {
 		for lease := range d.leases {

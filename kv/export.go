@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -96,7 +95,7 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 		if exported, err = exportState(sn, st); err != nil {
 			return err
 		}
-		err := eachKeptVersion(ctx, sn, st, func(c mvcc.Change) error {
+		err := eachVersion(ctx, sn, st.current, st.compacted, withEvents, func(c mvcc.Change) error {
 			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
 			return nil
 		})
@@ -104,7 +103,7 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 			return err
 		}
 		kv := &mvccpb.KeyValue{}
-		return eachKeptVersion(ctx, sn, st, func(c mvcc.Change) error {
+		return eachVersion(ctx, sn, st.current, st.compacted, withEvents, func(c mvcc.Change) error {
 			if added++; added%256 == 0 {
 				report(0)
 			}
@@ -143,34 +142,4 @@ func exportAuth(users *Auth) etcdsnap.Auth {
 		out.Roles = append(out.Roles, r)
 	}
 	return out
-}
-
-// eachKeptVersion visits the key versions that remain once all compacted history has been
-// deleted. Unlike eachVersion, it includes the deletes of the compacted revision, which
-// watches still receive.
-func eachKeptVersion(ctx context.Context, db pebble.Reader, st *state, visit func(mvcc.Change) error) error {
-	var r mvcc.Reader
-	var changedAtCompaction []byte // the last key that has a version at the compacted revision
-	lower, upper := mvcc.Span{}.Bounds()
-	return eachEntry(ctx, db, lower, upper, func(it *pebble.Iterator) error {
-		c, err := r.Decode(it)
-		if err != nil {
-			return err
-		}
-		if c.Main < st.compacted {
-			if !c.Deleted() && !bytes.Equal(c.Key, changedAtCompaction) {
-				err = visit(c)
-			}
-			it.NextPrefix()
-			return err
-		}
-		if c.Main == st.compacted {
-			changedAtCompaction = append(changedAtCompaction[:0], c.Key...)
-		}
-		if c.Main <= st.current {
-			err = visit(c)
-		}
-		it.Next()
-		return err
-	})
 }

@@ -1,6 +1,8 @@
 package kv
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -107,11 +109,7 @@ func (s *Store) readSnapshot(f func(*pebble.Snapshot, *state) error) (err error)
 	defer h.release()
 	sn := h.db.NewSnapshot()
 	h.doneOpening()
-	defer func() {
-		if cerr := sn.Close(); err == nil {
-			err = cerr
-		}
-	}()
+	defer func() { err = cmp.Or(err, sn.Close()) }()
 	st, err := readState(sn, nil)
 	if err != nil {
 		return err
@@ -119,37 +117,50 @@ func (s *Store) readSnapshot(f func(*pebble.Snapshot, *state) error) (err error)
 	return f(sn, st)
 }
 
-// eachVersion visits the versions that can be read at revision rev or before. At or below
-// the compacted revision, it visits only the newest version of each key, and skips
-// tombstones.
-func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(mvcc.Change)) error {
+// history selects versions at the compacted revision.
+type history bool
+
+const (
+	readable   history = false // the versions that a range can return
+	withEvents history = true  // also the deletes and overwritten puts that a watch receives
+)
+
+// eachVersion visits the versions up to revision rev that remain once the compacted history is
+// purged, until visit fails. It skips the others, so the result is the same on all members,
+// however far their purges have got.
+func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
 	var r mvcc.Reader // used to decode versions
-	lower, upper := mvcc.Span{}.Bounds()
-	return eachEntry(ctx, db, lower, upper, func(it *pebble.Iterator) error {
+	var seen []byte   // the last key that has a version at the compacted revision
+	lower, upper := mvcc.VersionBounds()
+	return mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		c, err := r.Decode(it)
-		if err != nil {
-			return err
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return false, err
 		}
-		old := c.Main <= compacted
-		if c.Main <= rev && !(old && c.Deleted()) {
-			visit(c)
+		kept := c.Main > compacted || !c.Deleted() && !bytes.Equal(c.Key, seen)
+		if c.Main == compacted {
+			kept, seen = kept || h == withEvents, append(seen[:0], c.Key...)
 		}
-		if old { // older versions of this key can't be read any more
+		if kept && c.Main <= rev {
+			err = visit(c)
+		}
+		if c.Main < compacted { // older versions of this key can't be read any more
 			it.NextPrefix()
 		} else {
 			it.Next()
 		}
-		return nil
+		return true, err
 	})
 }
 
 // hashVersions writes to h the key versions that can be read at revision rev or before.
 func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, compacted int64) error {
 	hashInts(h, rev, compacted)
-	err := eachVersion(ctx, r, rev, compacted, func(c mvcc.Change) {
+	err := eachVersion(ctx, r, rev, compacted, readable, func(c mvcc.Change) error {
 		hashInts(h, int64(len(c.Key)), c.Main, int64(c.Sub), c.Create, c.Version, c.Lease, int64(len(c.Value)))
 		h.Write(c.Key)
 		h.Write(c.Value)
+		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("hash of revision %d: %w", rev, err)
@@ -161,34 +172,20 @@ func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, comp
 // users. The event log is omitted because it can be derived from the keys. The state
 // record is omitted because even no-op entries change its applied index.
 func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader, spaces []byte) error {
-	stateRecord := string(stateKey)
 	for _, space := range spaces {
-		err := eachEntry(ctx, r, []byte{space}, []byte{space + 1}, func(it *pebble.Iterator) error {
-			value, err := it.ValueAndErr()
-			if err == nil && string(it.Key()) != stateRecord {
-				hashInts(h, int64(len(it.Key())), int64(len(value)))
-				h.Write(it.Key())
+		err := scanUnversioned(r, []byte{space}, []byte{space + 1}, func(key, value []byte) error {
+			if !bytes.Equal(key, stateKey) {
+				hashInts(h, int64(len(key)), int64(len(value)))
+				h.Write(key)
 				h.Write(value)
 			}
-			it.Next()
-			return err
+			return ctx.Err()
 		})
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// eachEntry visits the entries of a database with lower <= key < upper, until visit fails
-// or ctx ends. visit must move the iterator forward.
-func eachEntry(ctx context.Context, r pebble.Reader, lower, upper []byte, visit func(*pebble.Iterator) error) error {
-	return mvcc.VisitEntries(r, lower, upper, func(it *pebble.Iterator) (bool, error) {
-		if err := ctx.Err(); err != nil {
-			return false, err
-		}
-		return true, visit(it)
-	})
 }
 
 func newHash() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }

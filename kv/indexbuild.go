@@ -50,7 +50,7 @@ func (b *indexBuilder) step() (worked bool, err error) {
 // visit calls f for the versions of one step, starting at b.next. It reports whether it has
 // reached the last version of the database.
 func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
-	lower, upper := mvcc.Span{}.Bounds()
+	lower, upper := mvcc.VersionBounds()
 	if b.next != nil {
 		lower, b.next = b.next, nil
 	}

@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -58,7 +57,7 @@ func (s *Store) checkIndex(t testing.TB) {
 	defer closeQuietly(snapshot)
 	describe := func(lower, upper []byte) (all []string) {
 		var r mvcc.Reader
-		must(t, eachEntry(context.Background(), snapshot, lower, upper, func(it *pebble.Iterator) error {
+		must(t, eachEntry(snapshot, lower, upper, func(it *pebble.Iterator) error {
 			c, err := r.Decode(it)
 			all = append(all, fmt.Sprintf("%q %v %v %d", c.Key, c.Revision, c.Meta, c.ValueLen()))
 			it.Next()
@@ -66,7 +65,7 @@ func (s *Store) checkIndex(t testing.TB) {
 		}))
 		return all
 	}
-	if got, want := describe(mvcc.IndexBounds()), describe(mvcc.Span{}.Bounds()); !slices.Equal(got, want) {
+	if got, want := describe(mvcc.IndexBounds()), describe(mvcc.VersionBounds()); !slices.Equal(got, want) {
 		t.Fatalf("the index has\n%v\nbut the versions are\n%v", got, want)
 	}
 }
@@ -82,8 +81,8 @@ func allVersions(t testing.TB, s *Store) map[string][]storedVersion {
 	t.Helper()
 	all := map[string][]storedVersion{}
 	var r mvcc.Reader
-	lower, upper := mvcc.Span{}.Bounds()
-	must(t, eachEntry(context.Background(), s.live.db, lower, upper, func(it *pebble.Iterator) error {
+	lower, upper := mvcc.VersionBounds()
+	must(t, eachEntry(s.live.db, lower, upper, func(it *pebble.Iterator) error {
 		c, err := r.Decode(it)
 		all[string(c.Key)] = append(all[string(c.Key)], storedVersion{c.Revision, c.Meta})
 		it.Next()
@@ -212,4 +211,9 @@ func checkAuth(t testing.TB, is, want *Auth) {
 	if !same {
 		t.Fatalf("users and roles in memory %+v, on disk %+v", is, want)
 	}
+}
+
+// eachEntry visits the entries with lower <= key < upper. visit must move the iterator forward.
+func eachEntry(r pebble.Reader, lower, upper []byte, visit func(*pebble.Iterator) error) error {
+	return mvcc.VisitEntries(r, lower, upper, func(it *pebble.Iterator) (bool, error) { return true, visit(it) })
 }

@@ -97,12 +97,9 @@ func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
 	err = s.read(func(v *view) error {
 		lower, upper := mvcc.AttachmentBounds(id)
 		return scanUnversioned(v.DB, lower, upper, func(key, _ []byte) error {
-			user, ok := mvcc.AttachedKey(key)
-			if !ok {
-				return fmt.Errorf("damaged store: %x is not an attachment of lease %016x", key, id)
-			}
+			user, err := mvcc.AttachedKey(key)
 			keys = append(keys, slices.Clone(user))
-			return nil
+			return err
 		})
 	})
 	return keys, err

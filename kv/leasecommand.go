@@ -3,7 +3,6 @@ package kv
 import (
 	"cmp"
 	"encoding/binary"
-	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -69,9 +68,9 @@ func (a *applier) removeLease(id int64) {
 func (a *applier) attached(id int64, visit func(key []byte) error) error {
 	lower, upper := mvcc.AttachmentBounds(id)
 	return a.scanUnversioned(a.cached.leases.changedKeysOf(id), lower, upper, func(key, _ []byte) error {
-		user, ok := mvcc.AttachedKey(key)
-		if !ok {
-			return fmt.Errorf("damaged store: %x is not an attachment of lease %016x", key, id)
+		user, err := mvcc.AttachedKey(key)
+		if err != nil {
+			return err
 		}
 		return visit(user)
 	})

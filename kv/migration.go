@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -47,7 +48,7 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	return s.read(func(v *view) error {
 		var batch []etcdsnap.Change
 		v.Summary = nil // it may not have the newest versions yet
-		err := v.scan(context.Background(), mvcc.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
+		err := v.scan(context.Background(), keyrange.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
 			batch = append(batch, etcdsnap.Change{KeyValue: &mvccpb.KeyValue{Key: bytes.Clone(c.Key), ModRevision: c.Main}, Sub: c.Sub})
 			if len(batch) == 1000 {
 				batch, err = nil, visit(batch)
@@ -65,24 +66,20 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 // revisions from first to last. It returns [ErrCompacted] if first is compacted. The method
 // is for package server.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	return s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
 		if first < st.compacted {
 			return ErrCompacted
 		}
 		var batch []etcdsnap.Change
 		var size int
-		err := eachVersion(ctx, sn, last, first, func(c mvcc.Change) {
+		err := eachVersion(ctx, sn, last, first, readable, func(c mvcc.Change) (err error) {
 			batch = append(batch, etcdsnap.Change{KeyValue: c.KeyValue(), Sub: c.Sub})
 			if size += len(c.Key) + len(c.Value) + kvOverhead; size >= importBatchBytes {
-				if err := visit(batch); err != nil {
-					cancel(err)
-				}
-				batch, size = nil, 0
+				batch, size, err = nil, 0, visit(batch)
 			}
+			return err
 		})
-		if err = cmp.Or(context.Cause(ctx), err); err != nil {
+		if err != nil {
 			return err
 		}
 		return visit(batch)

@@ -5,7 +5,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // pageCounts remembers how many keys remain of lists that clients read in pages, at a fixed
@@ -21,7 +21,7 @@ type pageCounts struct {
 // pageCount is the number of keys in a span at a revision.
 type pageCount struct {
 	rev   int64
-	span  mvcc.Span
+	span  keyrange.Span
 	count int64
 }
 
@@ -29,7 +29,7 @@ type pageCount struct {
 const maxPageCountKeys = 8 << 10
 
 // find returns the position of the count that is closest before s in the same list, or -1.
-func (p *pageCounts) find(s mvcc.Span, rev int64) int {
+func (p *pageCounts) find(s keyrange.Span, rev int64) int {
 	best := -1
 	for i := range p.lists {
 		l := &p.lists[i]
@@ -43,7 +43,7 @@ func (p *pageCounts) find(s mvcc.Span, rev int64) int {
 
 // countPage returns the number of keys in s at revision rev. It also remembers the count for
 // the next page, which starts at or just after the key last. That key follows n others in s.
-func (v *view) countPage(ctx context.Context, s mvcc.Span, rev int64, last []byte, n int64) (int64, error) {
+func (v *view) countPage(ctx context.Context, s keyrange.Span, rev int64, last []byte, n int64) (int64, error) {
 	p := &v.handle.pages
 	var known pageCount
 	p.mu.Lock()
@@ -55,7 +55,7 @@ func (v *view) countPage(ctx context.Context, s mvcc.Span, rev int64, last []byt
 
 	unknown := s
 	if at >= 0 {
-		unknown = mvcc.Span{From: known.span.From, To: s.From}
+		unknown = keyrange.Span{From: known.span.From, To: s.From}
 	}
 	count, err := v.count(ctx, unknown, rev)
 	if at >= 0 {
@@ -71,6 +71,6 @@ func (v *view) countPage(ctx context.Context, s mvcc.Span, rev int64, last []byt
 	if at < 0 || known.count-count > 1 {
 		at, p.next = p.next, (p.next+1)%len(p.lists)
 	}
-	p.lists[at] = pageCount{rev: rev, span: mvcc.Span{From: bytes.Clone(last), To: bytes.Clone(s.To)}, count: count - n}
+	p.lists[at] = pageCount{rev: rev, span: keyrange.Span{From: bytes.Clone(last), To: bytes.Clone(s.To)}, count: count - n}
 	return count, nil
 }

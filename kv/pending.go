@@ -5,6 +5,7 @@ import (
 	"slices"
 	"unsafe"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -88,7 +89,7 @@ func (p *pending) versionAt(key []byte, rev int64) *mvcc.Change {
 
 // countChange returns by how much the pending changes up to revision rev raise the number of
 // keys in s. No change may be imported.
-func (p *pending) countChange(s mvcc.Span, rev int64) (n int64) {
+func (p *pending) countChange(s keyrange.Span, rev int64) (n int64) {
 	for _, first := range p.keysIn(s) {
 		oldest := &p.changes[first]
 		if oldest.Main > rev {
@@ -123,7 +124,7 @@ func (p *pending) rollback(n int) {
 
 // keysIn returns the index of the oldest change of each changed key in s, sorted by key. The
 // result is valid until the next call of add.
-func (p *pending) keysIn(s mvcc.Span) []int32 {
+func (p *pending) keysIn(s keyrange.Span) []int32 {
 	p.index()
 	p.byKey.sort(func(a, b int32) int { return bytes.Compare(p.changes[a].Key, p.changes[b].Key) })
 	byKey := func(i int32, key []byte) int { return bytes.Compare(p.changes[i].Key, key) }

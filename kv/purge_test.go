@@ -76,7 +76,7 @@ func (w *world) purgeAll() {
 // for tombstones.
 func versions(t testing.TB, s *Store) (out []string) {
 	t.Helper()
-	lower, upper := mvcc.Span{}.Bounds()
+	lower, upper := mvcc.VersionBounds()
 	it, err := s.live.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	must(t, err)
 	defer it.Close()

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -130,9 +131,7 @@ func (w *purgeWindow) delete() (err error) {
 		return fmt.Errorf("find versions: %w", err)
 	}
 	defer func() {
-		if cerr := it.Close(); err == nil {
-			err = cerr
-		}
+		err = cmp.Or(err, it.Close())
 		if w.batch != nil {
 			closeQuietly(w.batch)
 		}

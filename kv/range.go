@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"bytes"
 	"context"
 	"math"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -61,7 +61,7 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	resp := &reply.RangeResponse
 	resp.Header, reply.header.Revision = &reply.header, v.rev
 	c := collector{req: r, budget: v.replyBudget(r), memory: &v.memory}
-	span := mvcc.SpanOf(r.GetKey(), r.GetRangeEnd())
+	span := keyrange.Of(r.GetKey(), r.GetRangeEnd())
 	switch {
 	case r.GetCountOnly():
 		resp.Count, err = v.count(ctx, span, rev)
@@ -84,7 +84,7 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 
 // collect reads keys in their order into c, then sorts them and applies the limit. It returns the
 // fields count and more of the response.
-func (v *view) collect(ctx context.Context, s mvcc.Span, rev int64, c *collector) (count int64, more bool, err error) {
+func (v *view) collect(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	most := fetchLimit(r)
 	// Skipped keys and the key after the last one should not cost their values. But reading all
@@ -106,13 +106,13 @@ func (v *view) collect(ctx context.Context, s mvcc.Span, rev int64, c *collector
 		if err := c.add(v, found); err != nil || !v.memory.exceeded() || detail == mvcc.KeysOnly || s.Single {
 			return true, err
 		}
-		resume = append(bytes.Clone(found.Key), 0)
+		resume = keyrange.After(found.Key)
 		return false, nil
 	}
 	err = v.scan(ctx, s, rev, detail, visit)
 	if resume != nil { // the rest is only measured, which needs no values
 		detail = mvcc.KeysOnly
-		err = v.scan(ctx, mvcc.Span{From: resume, To: s.To}, rev, detail, visit)
+		err = v.scan(ctx, keyrange.Span{From: resume, To: s.To}, rev, detail, visit)
 	}
 	switch {
 	case err != nil || v.memory.exceeded():
@@ -147,17 +147,12 @@ func fetchLimit(r *pb.RangeRequest) int64 {
 // sortsAll reports whether r sorts all keys of its range, in another order than they are stored
 // in, before the limit is applied.
 func sortsAll(r *pb.RangeRequest) bool {
-	return !inKeyOrder(r.GetSortTarget(), r.GetSortOrder()) || filters(r) && r.GetSortTarget() != pb.RangeRequest_KEY
+	return !keyrange.InKeyOrder(r) && (r.GetSortOrder() != pb.RangeRequest_NONE || filters(r))
 }
 
 // needsValues reports whether r returns values or sorts by them.
 func needsValues(r *pb.RangeRequest) bool {
 	return !r.GetKeysOnly() || r.GetSortTarget() == pb.RangeRequest_VALUE
-}
-
-func inKeyOrder(target pb.RangeRequest_SortTarget, order pb.RangeRequest_SortOrder) bool {
-	return order == pb.RangeRequest_NONE ||
-		target == pb.RangeRequest_KEY && order == pb.RangeRequest_ASCEND
 }
 
 func filters(r *pb.RangeRequest) bool {
@@ -186,9 +181,9 @@ type collector struct {
 // size returns the memory that a key needs in the response.
 func (c *collector) size(found *mvcc.Change) int {
 	if needsValues(c.req) {
-		return kvMemory + len(found.Key) + found.ValueLen()
+		return keyrange.KeyBytes + len(found.Key) + found.ValueLen()
 	}
-	return kvMemory + len(found.Key)
+	return keyrange.KeyBytes + len(found.Key)
 }
 
 // add keeps a key that a scan of v has found, unless the request has run out of memory.

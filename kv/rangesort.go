@@ -6,55 +6,42 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sort"
 	"unsafe"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// sortLikeEtcd sorts list in the order of r. It uses the unstable sort.Sort, like etcd, so that
-// keys that compare equal have the same order too.
-func sortLikeEtcd(list sort.Interface, r *pb.RangeRequest) {
+// sortLikeEtcd sorts list in the direction of r. The sort is unstable, but it has the algorithm
+// of sort.Sort, which etcd uses. So keys that compare equal have the same order as in etcd.
+func sortLikeEtcd[T any](list []T, r *pb.RangeRequest, compare func(a, b T) int) {
 	if r.GetSortOrder() == pb.RangeRequest_DESCEND {
-		list = sort.Reverse(list)
+		slices.SortFunc(list, func(a, b T) int { return compare(b, a) })
+	} else {
+		slices.SortFunc(list, compare)
 	}
-	sort.Sort(list)
 }
 
 // sortKVs sorts keys, which must be in the order of keys, as r requests.
 func sortKVs(kvs []*mvccpb.KeyValue, r *pb.RangeRequest) {
-	s := kvSort{kvs: kvs}
 	switch r.GetSortTarget() {
 	case pb.RangeRequest_KEY:
 		if r.GetSortOrder() == pb.RangeRequest_DESCEND {
 			slices.Reverse(kvs)
 		}
-		return
 	case pb.RangeRequest_VERSION:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return a.Version < b.Version }
+		sortLikeEtcd(kvs, r, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.Version, b.Version) })
 	case pb.RangeRequest_CREATE:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return a.CreateRevision < b.CreateRevision }
+		sortLikeEtcd(kvs, r, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.CreateRevision, b.CreateRevision) })
 	case pb.RangeRequest_MOD:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return a.ModRevision < b.ModRevision }
+		sortLikeEtcd(kvs, r, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
 	case pb.RangeRequest_VALUE:
-		s.less = func(a, b *mvccpb.KeyValue) bool { return bytes.Compare(a.Value, b.Value) < 0 }
-	default:
-		return // Check rejects unknown targets; without it, keep the order of keys
+		sortLikeEtcd(kvs, r, func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Value, b.Value) })
 	}
-	sortLikeEtcd(s, r)
 }
-
-type kvSort struct {
-	kvs  []*mvccpb.KeyValue
-	less func(a, b *mvccpb.KeyValue) bool
-}
-
-func (s kvSort) Len() int           { return len(s.kvs) }
-func (s kvSort) Less(i, j int) bool { return s.less(s.kvs[i], s.kvs[j]) }
-func (s kvSort) Swap(i, j int)      { s.kvs[i], s.kvs[j] = s.kvs[j], s.kvs[i] }
 
 // selectsByRank reports whether r asks for the first keys in an order that doesn't depend on
 // their values, such as the oldest key of a lock.
@@ -68,15 +55,9 @@ type rankedKey struct {
 	position int64 // how many keys of the range come before this one
 }
 
-type byRank []rankedKey
-
-func (s byRank) Len() int           { return len(s) }
-func (s byRank) Less(i, j int) bool { return s[i].rank < s[j].rank }
-func (s byRank) Swap(i, j int)      { s[i], s[j] = s[j], s[i] }
-
 // collectTop is like collect, for a request for which selectsByRank is true. It first chooses the
 // keys by their position in the range, and then reads only those.
-func (v *view) collectTop(ctx context.Context, s mvcc.Span, rev int64, c *collector) (count int64, more bool, err error) {
+func (v *view) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	if r.GetSortTarget() == pb.RangeRequest_KEY && !filters(r) {
 		return v.collectLast(ctx, s, rev, c)
@@ -87,7 +68,7 @@ func (v *view) collectTop(ctx context.Context, s mvcc.Span, rev int64, c *collec
 	}
 	// A heap would need less memory. But which of several equal keys comes first depends on all
 	// the others.
-	sortLikeEtcd(top, r)
+	sortLikeEtcd(top, r, func(a, b rankedKey) int { return cmp.Compare(a.rank, b.rank) })
 	if more = int64(len(top)) > r.GetLimit(); more {
 		top = top[:r.GetLimit()]
 	}
@@ -117,7 +98,7 @@ var errKeyVanished = errors.New("damaged store: two scans of one revision found 
 
 // rank returns the keys of s that pass the filters, and the number of all keys. If the request
 // runs out of memory, rank also counts the most that the response may need.
-func (v *view) rank(ctx context.Context, s mvcc.Span, rev int64, c *collector) (keys byRank, count int64, err error) {
+func (v *view) rank(ctx context.Context, s keyrange.Span, rev int64, c *collector) (keys []rankedKey, count int64, err error) {
 	var passed, total, largest int64
 	err = v.scan(ctx, s, rev, mvcc.KeysOnly, func(found *mvcc.Change) (bool, error) {
 		k := rankedKey{rank: count, position: count}
@@ -148,7 +129,7 @@ func (v *view) rank(ctx context.Context, s mvcc.Span, rev int64, c *collector) (
 
 // collectLast is like collect, for a request without filters for the last keys of s, in
 // descending order.
-func (v *view) collectLast(ctx context.Context, s mvcc.Span, rev int64, c *collector) (count int64, more bool, err error) {
+func (v *view) collectLast(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	if count, err = v.count(ctx, s, rev); err != nil {
 		return 0, false, err
 	}

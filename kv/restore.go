@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -129,11 +130,14 @@ func InspectImage(ctx context.Context, fs vfs.FS, dir string) (info ImageInfo, e
 		return info, err
 	}
 	err = s.read(func(v *view) (err error) {
-		info.Keys, err = v.count(ctx, mvcc.Span{}, v.rev)
+		info.Keys, err = v.count(ctx, keyrange.Span{}, v.rev)
 		return err
 	})
 	if err == nil {
-		err = eachVersion(ctx, d.db, st.current, st.compacted, func(mvcc.Change) { info.Versions++ })
+		err = eachVersion(ctx, d.db, st.current, st.compacted, readable, func(mvcc.Change) error {
+			info.Versions++
+			return nil
+		})
 	}
 	return info, err
 }

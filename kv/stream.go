@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -27,9 +28,8 @@ import (
 // returns it.
 func (s *Store) RangeStream(ctx context.Context, r *pb.RangeRequest, chunk int, send func(*pb.RangeResponse) error) error {
 	chunk = max(chunk, 1)
-	sp := mvcc.SpanOf(r.GetKey(), r.GetRangeEnd())
-	ordered := inKeyOrder(r.GetSortTarget(), r.GetSortOrder()) && r.GetSortTarget() == pb.RangeRequest_KEY
-	if sp.Single || sp.Empty() || !ordered || r.GetCountOnly() {
+	sp := keyrange.Of(r.GetKey(), r.GetRangeEnd())
+	if sp.Single || sp.Empty() || !keyrange.InKeyOrder(r) || r.GetCountOnly() {
 		resp, err := s.Range(ctx, r)
 		if err != nil {
 			return err
@@ -72,8 +72,8 @@ type stream struct {
 	chunk int // approximate size of a part in bytes
 	send  func(*pb.RangeResponse) error
 
-	span    mvcc.Span // the whole range
-	view    *view     // keeps the database of cursor open
+	span    keyrange.Span // the whole range
+	view    *view         // keeps the database of cursor open
 	cursor  *mvcc.Cursor
 	rev     int64 // the revision to read
 	current int64 // the current revision at the start, for the header
@@ -83,7 +83,7 @@ type stream struct {
 }
 
 // open opens a cursor at the requested revision.
-func (st *stream) open(sp mvcc.Span) error {
+func (st *stream) open(sp keyrange.Span) error {
 	h, err := st.s.acquire()
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (st *stream) reopenCursor() error {
 	case h.database != st.view.handle.database: // the restored database may have fewer keys
 		return v.release()
 	}
-	rest := mvcc.Span{From: bytes.Clone(st.cursor.Key), To: st.span.To}
+	rest := keyrange.Span{From: bytes.Clone(st.cursor.Key), To: st.span.To}
 	err = st.view.release()
 	st.view, st.cursor = v, v.Scan(st.ctx, rest, st.rev, mvcc.Detail(needsValues(st.req)))
 	if !st.cursor.Next() {

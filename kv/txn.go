@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -50,7 +51,7 @@ func (v *view) chooseBranch(t *pb.TxnRequest) (branch, error) {
 // the value of a missing key is always false.
 func (v *view) compare(c *pb.Compare) (holds bool, err error) {
 	found := false
-	span, detail := mvcc.SpanOf(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
+	span, detail := keyrange.Of(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
 	err = v.scan(context.Background(), span, v.rev, detail, func(it *mvcc.Change) (bool, error) {
 		found, holds = true, satisfies(it, c)
 		return holds, nil
@@ -214,7 +215,7 @@ func lastWriteDeletes(ops []*pb.RequestOp, key []byte) bool {
 		if p := op.GetRequestPut(); p != nil && bytes.Equal(p.GetKey(), key) {
 			return false
 		}
-		if d := op.GetRequestDeleteRange(); d != nil && mvcc.SpanOf(d.GetKey(), d.GetRangeEnd()).Contains(key) {
+		if d := op.GetRequestDeleteRange(); d != nil && keyrange.Of(d.GetKey(), d.GetRangeEnd()).Contains(key) {
 			return true
 		}
 	}
@@ -227,13 +228,13 @@ func lastWriteDeletes(ops []*pb.RequestOp, key []byte) bool {
 // counted only if there are more than limits.uncheckedKeys: the request size limit bounds
 // their values, and the extra read would slow down puts.
 func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
-	var ranges, keys []mvcc.Span
+	var ranges, keys []keyrange.Span
 	for _, op := range ops {
 		if p := op.GetRequestPut(); p.GetPrevKv() {
-			keys = append(keys, mvcc.SpanOf(p.GetKey(), nil))
+			keys = append(keys, keyrange.Of(p.GetKey(), nil))
 		}
 		if d := op.GetRequestDeleteRange(); d.GetPrevKv() {
-			if s := mvcc.SpanOf(d.GetKey(), d.GetRangeEnd()); s.Single {
+			if s := keyrange.Of(d.GetKey(), d.GetRangeEnd()); s.Single {
 				keys = append(keys, s)
 			} else {
 				ranges = append(ranges, s)

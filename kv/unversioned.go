@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -22,7 +23,7 @@ import (
 // last batch.
 type unversioned struct {
 	values        map[string][]byte // by Pebble key; nil: deleted
-	deletedRanges mvcc.Spans        // ranges of records deleted from the database; values are newer, or deleted too
+	deletedRanges keyrange.Spans    // ranges of records deleted from the database; values are newer, or deleted too
 	undo          []func()          // undo functions of the current command, oldest first
 }
 
@@ -184,14 +185,14 @@ func (u *unversioned) encode(b *pebble.Batch) error {
 // deleteUnversionedRanges deletes all records in the ranges, with memory use proportional
 // to the number of ranges. The iterator must yield every key in these ranges that the
 // current Apply call may have written.
-func (a *applier) deleteUnversionedRanges(ranges []mvcc.Span, changed iter.Seq[string]) {
+func (a *applier) deleteUnversionedRanges(ranges []keyrange.Span, changed iter.Seq[string]) {
 	u := &a.unversioned
 	old := u.deletedRanges
 	u.onRollback(func() { u.deletedRanges = old })
 	u.deletedRanges = old.With(ranges...)
-	deleted := mvcc.Spans{}.With(ranges...)
+	deleted := keyrange.Spans{}.With(ranges...)
 	for k := range changed {
-		if u.values[k] != nil && deleted.Contains(mvcc.SpanOf([]byte(k), nil)) {
+		if u.values[k] != nil && deleted.Contains(keyrange.Of([]byte(k), nil)) {
 			u.set(k, nil)
 		}
 	}
@@ -199,5 +200,5 @@ func (a *applier) deleteUnversionedRanges(ranges []mvcc.Span, changed iter.Seq[s
 
 // isDeleted reports whether key is in a range that was deleted from the database.
 func (u *unversioned) isDeleted(key []byte) bool {
-	return u.deletedRanges.Contains(mvcc.SpanOf(key, nil))
+	return u.deletedRanges.Contains(keyrange.Of(key, nil))
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // TestUnversionedRecordsWithinCall checks that a command sees the records written
@@ -117,13 +117,13 @@ func TestDeletedRanges(t *testing.T) {
 				delete(is, k)
 				own[k] = true
 			default:
-				var ranges []mvcc.Span
+				var ranges []keyrange.Span
 				for range rnd.IntN(4) {
-					ranges = append(ranges, mvcc.Span{From: []byte(key()), To: []byte(key())})
+					ranges = append(ranges, keyrange.Span{From: []byte(key()), To: []byte(key())})
 				}
 				a.deleteUnversionedRanges(ranges, maps.Keys(own))
 				maps.DeleteFunc(is, func(k, _ string) bool {
-					return slices.ContainsFunc(ranges, func(r mvcc.Span) bool { return r.Contains([]byte(k)) })
+					return slices.ContainsFunc(ranges, func(r keyrange.Span) bool { return r.Contains([]byte(k)) })
 				})
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"sync"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -59,7 +60,7 @@ func (v *view) get(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, err
 
 // scan visits the existing keys of the span as of revision rev, in order, until visit returns
 // false or an error. The argument of visit is valid during the call.
-func (v *view) scan(ctx context.Context, s mvcc.Span, rev int64, d mvcc.Detail, visit func(*mvcc.Change) (bool, error)) error {
+func (v *view) scan(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail, visit func(*mvcc.Change) (bool, error)) error {
 	if s.Single {
 		var exists bool
 		var err error
@@ -78,7 +79,7 @@ func (v *view) scan(ctx context.Context, s mvcc.Span, rev int64, d mvcc.Detail, 
 }
 
 // count returns the number of keys in the span as of revision rev.
-func (v *view) count(ctx context.Context, s mvcc.Span, rev int64) (n int64, err error) {
+func (v *view) count(ctx context.Context, s keyrange.Span, rev int64) (n int64, err error) {
 	if s.Single || v.uncommitted != nil && v.uncommitted.imported {
 		err = v.scan(ctx, s, rev, mvcc.KeysOnly, func(*mvcc.Change) (bool, error) {
 			n++
@@ -108,7 +109,7 @@ type keyCursor struct {
 
 // cursor returns a cursor before the first key of s, which must not be a single key. It ends the
 // view's previous scan.
-func (v *view) cursor(ctx context.Context, s mvcc.Span, rev int64, d mvcc.Detail) *keyCursor {
+func (v *view) cursor(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail) *keyCursor {
 	v.keys = keyCursor{stored: v.Scan(ctx, s, rev, d), uncommitted: v.uncommitted, rev: rev}
 	if v.uncommitted != nil && !s.Empty() {
 		v.keys.changed = v.uncommitted.keysIn(s)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 func (a *app) delCommand() *cobra.Command {
@@ -24,7 +25,7 @@ func (a *app) delCommand() *cobra.Command {
 		}
 		req := &pb.DeleteRangeRequest{Key: []byte(args[0])}
 		if prefix {
-			req.RangeEnd = prefixEnd(req.Key)
+			req.RangeEnd = keyrange.Prefix(req.Key).End()
 		}
 		conn, err := s.Dial(ctx)
 		if err != nil {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // getAnswer is the JSON output of get.
@@ -50,7 +50,7 @@ func (a *app) getCommand() *cobra.Command {
 		case req.Revision < 0 || req.Limit < 0:
 			return exit.Usagef("--rev and --limit can't be negative")
 		case prefix:
-			req.RangeEnd = prefixEnd(req.Key)
+			req.RangeEnd = keyrange.Prefix(req.Key).End()
 			if args[0] == "" {
 				req.Key = []byte{0}
 			}
@@ -115,16 +115,4 @@ func cell(b []byte) string {
 		return strconv.Quote(s)
 	}
 	return s
-}
-
-// prefixEnd returns the end of the range of keys that begin with prefix.
-func prefixEnd(prefix []byte) []byte {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			end := bytes.Clone(prefix[:i+1])
-			end[i]++
-			return end
-		}
-	}
-	return []byte{0} // to the last key
 }

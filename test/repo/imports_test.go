@@ -12,8 +12,8 @@ const (
 	small = "internal/address internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
 	public = ". cluster event statemachine discovery pki "
-	// formats are the files that kv and the server both read.
-	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/migrationstate "
+	// formats are the files and requests that kv and the server both read.
+	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/migrationstate internal/etcd/keyrange "
 	// files is access to the disk, which knows nothing of Raft.
 	files = "internal/storage/fsys internal/storage/diskio "
 )

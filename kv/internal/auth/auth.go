@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -41,7 +42,7 @@ type State struct {
 type account struct {
 	*authpb.User
 	root        bool
-	read, write mvcc.Spans
+	read, write keyrange.Spans
 }
 
 // New returns a state without users and roles. Its revision is 1.
@@ -110,10 +111,10 @@ func (s *State) Roles() []string { return slices.Sorted(maps.Keys(s.roles)) }
 // account combines the permissions of the roles of u. Roles that don't exist are
 // ignored.
 func (s *State) account(u *authpb.User) *account {
-	var read, write []mvcc.Span
+	var read, write []keyrange.Span
 	for _, name := range u.GetRoles() {
 		for _, p := range s.roles[name].GetKeyPermission() {
-			span, kind := mvcc.SpanOf(p.GetKey(), p.GetRangeEnd()), p.GetPermType()
+			span, kind := keyrange.Of(p.GetKey(), p.GetRangeEnd()), p.GetPermType()
 			if kind == authpb.Permission_READ || kind == authpb.Permission_READWRITE {
 				read = append(read, span)
 			}
@@ -123,5 +124,5 @@ func (s *State) account(u *authpb.User) *account {
 		}
 	}
 	root := slices.Contains(u.GetRoles(), rootName)
-	return &account{User: u, root: root, read: mvcc.Spans{}.With(read...), write: mvcc.Spans{}.With(write...)}
+	return &account{User: u, root: root, read: keyrange.Spans{}.With(read...), write: keyrange.Spans{}.With(write...)}
 }

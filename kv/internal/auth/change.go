@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -290,7 +291,7 @@ func (e *edit) roleGrant(r *pb.AuthRoleGrantPermissionRequest) error {
 	if p == nil {
 		return rpctypes.ErrGRPCPermissionNotGiven
 	}
-	if len(p.GetKey()) == 0 || mvcc.SpanOf(p.GetKey(), p.GetRangeEnd()).Empty() {
+	if len(p.GetKey()) == 0 || keyrange.Of(p.GetKey(), p.GetRangeEnd()).Empty() {
 		return rpctypes.ErrGRPCInvalidAuthMgmt
 	}
 	role := e.roles[r.GetName()]

@@ -1,11 +1,10 @@
 package auth
 
 import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // Caller identifies the user who sent a request. The zero Caller is anonymous.
@@ -37,12 +36,12 @@ func (s *State) MayAdminister(c Caller) error {
 // of a request select. Otherwise it returns ErrUserEmpty, ErrAuthOldRevision or
 // ErrPermissionDenied.
 func (s *State) MayRead(c Caller, key, end []byte) error {
-	return s.may(c, func(u *account) bool { return u.read.Contains(mvcc.SpanOf(key, end)) })
+	return s.may(c, func(u *account) bool { return u.read.Contains(keyrange.Of(key, end)) })
 }
 
 // MayWrite is like MayRead, for puts and deletes.
 func (s *State) MayWrite(c Caller, key, end []byte) error {
-	return s.may(c, func(u *account) bool { return u.write.Contains(mvcc.SpanOf(key, end)) })
+	return s.may(c, func(u *account) bool { return u.write.Contains(keyrange.Of(key, end)) })
 }
 
 func (s *State) may(c Caller, permits func(*account) bool) error {

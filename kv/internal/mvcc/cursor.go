@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // Cursor iterates over the keys of a span that exist at a revision. It reads the span in parts,
@@ -21,9 +23,9 @@ type Cursor struct {
 	it    *pebble.Iterator // opened for the first part
 	space byte
 	main  int64
-	rest  Span // what comes after the current part
-	last  bool // nothing comes after the current part
-	part  Span
+	rest  keyrange.Span // what comes after the current part
+	last  bool          // nothing comes after the current part
+	part  keyrange.Span
 	state partState
 	found tally // of the current part, since its start or since the last segment was recorded
 	steps int   // steps of Pebble's internal iterator before that
@@ -42,7 +44,7 @@ const (
 // Scan returns a cursor before the first key of the span that exists at a main revision. The
 // span must not be a single key, and must not be modified meanwhile. A reader has only one
 // cursor, so Scan ends the previous scan.
-func (r *Reader) Scan(ctx context.Context, s Span, main int64, d Detail) *Cursor {
+func (r *Reader) Scan(ctx context.Context, s keyrange.Span, main int64, d Detail) *Cursor {
 	c := &r.cursor
 	*c = Cursor{ctx: ctx, r: r, it: c.it, space: r.spaceFor(d), main: main, rest: s, last: s.Empty()}
 	return c
@@ -89,11 +91,11 @@ func (c *Cursor) nextPart(limit int64) (skipped int64, ok bool) {
 		return skipped, false
 	}
 	if c.part.Single {
-		c.part.To = append(c.part.From[:len(c.part.From):len(c.part.From)], 0)
+		c.part.To = keyrange.After(c.part.From)
 	}
 	c.rest.From = c.part.To
 	c.last = c.part.To == nil || c.rest.Empty()
-	c.r.lower, c.r.upper = c.part.appendBounds(c.space, c.r.lower[:0], c.r.upper[:0])
+	c.r.lower, c.r.upper = appendBounds(c.r.lower[:0], c.r.upper[:0], c.space, c.part)
 	if c.it != nil {
 		c.it.SetBounds(c.r.lower, c.r.upper) // Pebble copies the bounds
 	} else if c.it, c.Err = c.r.DB.NewIter(&pebble.IterOptions{LowerBound: c.r.lower, UpperBound: c.r.upper}); c.Err != nil {

@@ -7,7 +7,7 @@ import (
 )
 
 // IndexBounds returns the Pebble key bounds of the index.
-func IndexBounds() (lower, upper []byte) { return Span{}.appendBounds(indexSpace, nil, nil) }
+func IndexBounds() (lower, upper []byte) { return []byte{indexSpace}, []byte{indexSpace + 1} }
 
 // IndexStateKey returns the key of the record that says whether the index can be used.
 func IndexStateKey() []byte { return append([]byte{localSpace}, "index"...) }
@@ -26,15 +26,6 @@ func ToVersionKey(key []byte) []byte {
 
 // WriteIndexEntry adds the index entry of a version to a batch.
 func (w *Writer) WriteIndexEntry(b *pebble.Batch, c *Change) {
-	w.key = ToIndexKey(AppendSuffix(AppendPrefix(w.key[:0], c.Key), c.Revision))
-	var entry [MaxMetaLen + binary.MaxVarintLen64]byte
-	n := 0
-	if !c.Deleted() {
-		n = PutMeta(entry[:], c.Main, c.Meta)
-		n += binary.PutUvarint(entry[n:], uint64(c.ValueLen()))
-	}
-	op := b.SetDeferred(len(w.key), n)
-	copy(op.Key, w.key)
-	copy(op.Value, entry[:n])
-	_ = op.Finish() // fails only for indexed batches
+	var length [binary.MaxVarintLen64]byte
+	w.write(b, indexSpace, c, binary.AppendUvarint(length[:0], uint64(c.ValueLen())))
 }

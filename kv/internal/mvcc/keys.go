@@ -3,6 +3,8 @@ package mvcc
 import (
 	"bytes"
 	"encoding/binary"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // Every Pebble key starts with one of these bytes, which gives the type of data that it
@@ -56,10 +58,17 @@ func AppendSuffix(dst []byte, r Revision) []byte {
 	return binary.BigEndian.AppendUint32(dst, ^r.Sub)
 }
 
-// appendBound appends a Pebble key of the given keyspace that sorts before all versions of
-// user keys >= user, and after those of lower user keys.
-func appendBound(dst []byte, space byte, user []byte) []byte {
-	return appendEscaped(append(dst, space), user)
+// VersionBounds returns the Pebble key bounds of all versions.
+func VersionBounds() (lower, upper []byte) { return []byte{keySpace}, []byte{keySpace + 1} }
+
+// appendBounds appends the Pebble key bounds of the versions of s in a keyspace. An escaped user
+// key sorts before all its versions, and after those of lower keys. s must not be a single key.
+func appendBounds(lower, upper []byte, space byte, s keyrange.Span) ([]byte, []byte) {
+	lower = appendEscaped(append(lower, space), s.From)
+	if s.To == nil {
+		return lower, append(upper, space+1)
+	}
+	return lower, appendEscaped(append(upper, space), s.To)
 }
 
 // revisionOf returns the revision in the Pebble key of a version or of an index entry. ok is

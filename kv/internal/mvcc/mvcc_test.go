@@ -54,10 +54,10 @@ func TestOrder(t *testing.T) {
 		if got := c.Compare(ka, kb); got != want {
 			t.Fatalf("%q@%v and %q@%v: order %d, want %d", a, ra, b, rb, got, want)
 		}
-		if bound := appendBound(nil, keySpace, b); (bytes.Compare(ka, bound) >= 0) != (bytes.Compare(a, b) >= 0) {
+		if bound := appendEscaped([]byte{keySpace}, b); (bytes.Compare(ka, bound) >= 0) != (bytes.Compare(a, b) >= 0) {
 			t.Fatalf("the bound of %q is on the wrong side of %q", b, a)
 		}
-		if _, end := (Span{}).Bounds(); bytes.Compare(ka, end) >= 0 {
+		if _, end := VersionBounds(); bytes.Compare(ka, end) >= 0 {
 			t.Fatalf("%q is after the end", a)
 		}
 		if want < 0 {

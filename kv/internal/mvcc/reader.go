@@ -175,11 +175,7 @@ func VisitEntries(r pebble.Reader, lower, upper []byte, visit func(*pebble.Itera
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if cerr := it.Close(); err == nil {
-			err = cerr
-		}
-	}()
+	defer func() { err = cmp.Or(err, it.Close()) }()
 	for it.First(); it.Valid(); {
 		if more, err := visit(it); err != nil || !more {
 			return err

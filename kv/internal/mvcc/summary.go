@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"sync"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // Summary remembers what scans have found out about ranges of keys, so that later scans
@@ -196,7 +198,7 @@ func (s *Summary) halve(i int) {
 // next returns the first part of span that a cursor at revision rev has to read: a listed key,
 // or a range within one segment. Before that part, it skips up to limit existing keys if it
 // can count them without reading. ok is false if nothing is left to read.
-func (s *Summary) next(span Span, rev, limit int64) (part Span, skipped int64, ok bool) {
+func (s *Summary) next(span keyrange.Span, rev, limit int64) (part keyrange.Span, skipped int64, ok bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	first, last := s.find(span.From), len(s.segments)-1
@@ -206,7 +208,7 @@ func (s *Summary) next(span Span, rev, limit int64) (part Span, skipped int64, o
 	for i := first; i <= last; i++ {
 		g := &s.segments[i]
 		exact := g.count != uncounted && g.since <= rev
-		part = Span{From: g.from, To: s.end(i)}
+		part = keyrange.Span{From: g.from, To: s.end(i)}
 		whole := true
 		if i == first {
 			whole, part.From = bytes.Equal(span.From, g.from), span.From
@@ -228,12 +230,12 @@ func (s *Summary) next(span Span, rev, limit int64) (part Span, skipped int64, o
 				case exact && skipped < limit:
 					skipped++
 				default:
-					return Span{From: k.key, Single: true}, skipped, true
+					return keyrange.Span{From: k.key, Single: true}, skipped, true
 				}
 			}
 		}
 	}
-	return Span{}, skipped, false
+	return keyrange.Span{}, skipped, false
 }
 
 // tally is what a cursor has found in a range within one segment.

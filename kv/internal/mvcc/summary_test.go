@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
@@ -83,7 +84,7 @@ func TestSummaryNeverChangesAResult(t *testing.T) {
 					write()
 					continue
 				}
-				span, rev := Span{}, h.rev()
+				span, rev := keyrange.Span{}, h.rev()
 				if rnd.IntN(2) == 0 {
 					span.From = []byte(key())
 				}
@@ -103,7 +104,7 @@ func TestSummaryNeverChangesAResult(t *testing.T) {
 }
 
 // checkScan moves a cursor through a span in random steps, and sometimes calls write in between.
-func (h *history) checkScan(rnd *rand.Rand, span Span, rev int64, write func()) {
+func (h *history) checkScan(rnd *rand.Rand, span keyrange.Span, rev int64, write func()) {
 	want := slices.DeleteFunc(slices.Clone(h.keysAt[rev]), func(key string) bool { return !span.Contains([]byte(key)) })
 	r := Reader{DB: h.db, Summary: h.summary}
 	defer r.Close()
@@ -144,7 +145,7 @@ func TestSummaryOfDeletedKeysStaysSmall(t *testing.T) {
 				h.toggle(key(i - 3))
 			}
 			r := Reader{DB: h.db, Summary: h.summary}
-			c := r.Scan(t.Context(), Span{}, h.rev(), KeysOnly)
+			c := r.Scan(t.Context(), keyrange.Span{}, h.rev(), KeysOnly)
 			if !c.Next() {
 				t.Fatal(c.Err)
 			}

@@ -1,6 +1,9 @@
 package mvcc
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"fmt"
+)
 
 // MetaKey returns the key of a record about the store itself.
 func MetaKey(name string) []byte { return append([]byte{metaSpace}, name...) }
@@ -41,11 +44,11 @@ func AttachmentBounds(lease int64) (lower, upper []byte) {
 
 // AttachedKey extracts the user key from a Pebble key made by [AppendAttachment]. The
 // result aliases key.
-func AttachedKey(key []byte) (user []byte, ok bool) {
+func AttachedKey(key []byte) (user []byte, err error) {
 	if len(key) < 1+8 || key[0] != attachSpace {
-		return nil, false
+		return nil, fmt.Errorf("damaged store: %x does not attach a key to a lease", key)
 	}
-	return key[1+8:], true
+	return key[1+8:], nil
 }
 
 // AuthKey returns the key of a record about users and roles: kind is the type of

@@ -38,7 +38,7 @@ func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 		}
 	}
 	for _, i := range w.order {
-		w.version(b, &changes[i])
+		w.write(b, keySpace, &changes[i], changes[i].Value)
 	}
 	return err
 }
@@ -46,17 +46,22 @@ func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 // BatchBytes returns the approximate number of bytes that a change needs in a batch.
 func BatchBytes(key, value []byte) int { return 2*len(key) + len(value) + SuffixLen + 20 }
 
-func (w *Writer) version(b *pebble.Batch, c *Change) {
+// write adds a change to a batch, in the given keyspace. Unless the change is a delete, value
+// follows its metadata.
+func (w *Writer) write(b *pebble.Batch, space byte, c *Change, value []byte) {
 	w.key = AppendSuffix(AppendPrefix(w.key[:0], c.Key), c.Revision)
+	w.key[0] = space
 	var head [MaxMetaLen]byte
 	n := 0
-	if !c.Deleted() {
+	if c.Deleted() {
+		value = nil
+	} else {
 		n = PutMeta(head[:], c.Main, c.Meta)
 	}
-	op := b.SetDeferred(len(w.key), n+len(c.Value))
+	op := b.SetDeferred(len(w.key), n+len(value))
 	copy(op.Key, w.key)
 	copy(op.Value, head[:n])
-	copy(op.Value[n:], c.Value)
+	copy(op.Value[n:], value)
 	_ = op.Finish() // fails only for indexed batches
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -41,7 +42,7 @@ func (c *chunk) contains(r mvcc.Revision) bool { return !r.Less(c.from) && r.Les
 // inSpan returns the indexes >= n of the events whose keys are in s, in ascending order.
 // ok is false if s matches more than a quarter of the chunk's events: a full scan is then
 // cheaper.
-func (c *chunk) inSpan(s mvcc.Span, n int) (list []int32, ok bool) {
+func (c *chunk) inSpan(s keyrange.Span, n int) (list []int32, ok bool) {
 	c.sort.Do(func() {
 		c.byKey = make([]int32, len(c.events))
 		for i := range c.byKey {

@@ -14,7 +14,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 var (
@@ -298,7 +298,7 @@ func (w *watcher) wants(key []byte, deleted bool) bool {
 	if deleted && w.NoDelete || !deleted && w.NoPut {
 		return false
 	}
-	return mvcc.SpanOf(w.Key, w.End).Contains(key)
+	return keyrange.Of(w.Key, w.End).Contains(key)
 }
 
 func (w *watcher) String() string { return fmt.Sprintf("watch %d of %q", w.id, w.Key) }

@@ -2,11 +2,13 @@ package watch
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -70,7 +72,7 @@ func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result
 	} else {
 		d := historyReader{
 			result: r, db: db.DB(), chunks: &h.history, fits: fits,
-			w: w, span: mvcc.SpanOf(w.Key, w.End), from: mvcc.Revision{Main: t.from, Sub: t.fromSub},
+			w: w, span: keyrange.Of(w.Key, w.End), from: mvcc.Revision{Main: t.from, Sub: t.fromSub},
 		}
 		err = d.read(db.Revisions())
 		r = d.result
@@ -111,7 +113,7 @@ type historyReader struct {
 	chunks *chunkCache
 	fits   func(bytes int) bool
 	w      *watcher
-	span   mvcc.Span // of w
+	span   keyrange.Span // of w
 	from   mvcc.Revision
 }
 
@@ -124,11 +126,7 @@ func (r *historyReader) read(current, compacted int64) (err error) {
 		return r.readKey()
 	}
 	r.reader.DB = r.db
-	defer func() {
-		if cerr := r.reader.Close(); err == nil {
-			err = cerr
-		}
-	}()
+	defer func() { err = cmp.Or(err, r.reader.Close()) }()
 	limits := *r.limits
 	if n := r.w.group.readAhead; n > 0 {
 		limits.Events = min(limits.Events, n)
@@ -159,11 +157,7 @@ func (r *historyReader) readKey() (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if cerr := it.Close(); err == nil {
-			err = cerr
-		}
-	}()
+	defer func() { err = cmp.Or(err, it.Close()) }()
 	last := int64(0)
 	for it.Last(); it.Valid(); it.Prev() { // oldest first
 		c, err := r.reader.Decode(it)
@@ -323,10 +317,7 @@ func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvcc
 			break
 		}
 	}
-	if cerr := reader.Close(); err == nil {
-		err = cerr
-	}
-	return err
+	return cmp.Or(err, reader.Close())
 }
 
 // loadPrevious reads the previous version of e's key, and caches the event with PrevKv in

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // TestEventsAreNotKeptWithoutWatches checks that changes are kept in memory only
@@ -84,7 +84,7 @@ func TestWatchIndex(t *testing.T) {
 			all = slices.Delete(all, i, i+1)
 		} else {
 			w := &watcher{id: int64(len(all)), Spec: Spec{Key: key(), End: end()}}
-			if mvcc.SpanOf(w.Key, w.End).Empty() {
+			if keyrange.Of(w.Key, w.End).Empty() {
 				continue
 			}
 			x.add(w)
@@ -98,7 +98,7 @@ func TestWatchIndex(t *testing.T) {
 			}
 		}
 		for _, w := range all {
-			if mvcc.SpanOf(w.Key, w.End).Contains(k) {
+			if keyrange.Of(w.Key, w.End).Contains(k) {
 				want++
 				if got[w] != 1 {
 					t.Fatalf("%v is found %d times for key %q", w, got[w], k)

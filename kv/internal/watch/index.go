@@ -5,7 +5,7 @@ import (
 	"iter"
 	"math/rand/v2"
 
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // index finds the watches whose span contains a key. Watches of a single key
@@ -33,7 +33,7 @@ func newIndex() index {
 func (x *index) add(w *watcher) {
 	x.all[w] = struct{}{}
 	var set *watchSet
-	if s := mvcc.SpanOf(w.Key, w.End); s.Single {
+	if s := keyrange.Of(w.Key, w.End); s.Single {
 		if set = x.single[string(s.From)]; set == nil {
 			set = &watchSet{}
 			x.single[string(s.From)] = set
@@ -64,7 +64,7 @@ func (x *index) remove(w *watcher) {
 	if last > 0 {
 		return
 	}
-	if s := mvcc.SpanOf(w.Key, w.End); s.Single {
+	if s := keyrange.Of(w.Key, w.End); s.Single {
 		delete(x.single, string(s.From))
 	} else {
 		x.ranges = x.ranges.delete(s)
@@ -82,7 +82,7 @@ func (x *index) forKey(key []byte) iter.Seq[*watchSet] {
 }
 
 // compareSpans orders spans of more than one key by their start, then by their end.
-func compareSpans(a, b mvcc.Span) int {
+func compareSpans(a, b keyrange.Span) int {
 	switch order := bytes.Compare(a.From, b.From); {
 	case order != 0:
 		return order
@@ -103,14 +103,14 @@ func endsBefore(a, b []byte) bool { return a != nil && (b == nil || bytes.Compar
 // largest end in its subtree, so that a search skips subtrees that end before the
 // key.
 type rangeNode struct {
-	span        mvcc.Span
+	span        keyrange.Span
 	set         watchSet
 	priority    uint64
 	maxEnd      []byte // largest end of a span in the subtree; nil: one has no end
 	left, right *rangeNode
 }
 
-func (n *rangeNode) find(s mvcc.Span) *rangeNode {
+func (n *rangeNode) find(s keyrange.Span) *rangeNode {
 	for n != nil {
 		switch order := compareSpans(s, n.span); {
 		case order < 0:
@@ -152,7 +152,7 @@ func (n *rangeNode) insert(m *rangeNode) *rangeNode {
 }
 
 // split divides the tree into the nodes that sort before s and those after it.
-func (n *rangeNode) split(s mvcc.Span) (before, after *rangeNode) {
+func (n *rangeNode) split(s keyrange.Span) (before, after *rangeNode) {
 	switch {
 	case n == nil:
 		return nil, nil
@@ -166,7 +166,7 @@ func (n *rangeNode) split(s mvcc.Span) (before, after *rangeNode) {
 }
 
 // delete returns the tree without the node of s.
-func (n *rangeNode) delete(s mvcc.Span) *rangeNode {
+func (n *rangeNode) delete(s keyrange.Span) *rangeNode {
 	if n == nil {
 		return nil
 	}

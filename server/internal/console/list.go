@@ -4,19 +4,17 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 const (
 	// A page of a list ends after pageEntries entries, or when its keys have pageBytes bytes.
 	pageEntries = 100
 	pageBytes   = 1 << 20
-
-	// noEnd is etcd's range_end for a range without an upper end.
-	noEnd = "\x00"
 )
 
 type listRequest struct {
@@ -53,7 +51,7 @@ func (c *Console) list(ctx context.Context, r listRequest) (listResponse, error)
 // folder has.
 func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResponse, error) {
 	resp, size := listResponse{Entries: []entry{}}, 0
-	rest := span{r.Prefix, prefixEnd(r.Prefix)}.intersect(span{From: r.From})
+	rest := span{r.Prefix, keyrange.Prefix(r.Prefix).To}.intersect(span{From: r.From})
 	for readable := u.spans(authpb.Permission_READ); len(readable) > 0; {
 		key, err := c.firstKey(ctx, rest.intersect(readable[0]))
 		if err != nil {
@@ -71,10 +69,10 @@ func (c *Console) listPage(ctx context.Context, u user, r listRequest) (listResp
 			break
 		}
 		e := entry{Key: key}
-		rest.From = successor(key)
+		rest.From = keyrange.After(key)
 		if i := bytes.IndexByte(key[len(r.Prefix):], '/'); i >= 0 && !r.Flat {
 			e = entry{Key: key[:len(r.Prefix)+i+1], Folder: true}
-			rest.From = prefixEnd(e.Key)
+			rest.From = keyrange.Prefix(e.Key).To
 		}
 		resp.Entries = append(resp.Entries, e)
 		size += len(e.Key)
@@ -88,10 +86,7 @@ var errStop = errors.New("stop the stream")
 // firstKey returns the first key in s, or nil. It stops a stream after the first part,
 // because a Range with a limit would go on to count all keys in s.
 func (c *Console) firstKey(ctx context.Context, s span) (key []byte, err error) {
-	r := &pb.RangeRequest{Key: s.From, RangeEnd: s.To, KeysOnly: true}
-	if s.To == nil {
-		r.RangeEnd = []byte(noEnd)
-	}
+	r := &pb.RangeRequest{Key: s.From, RangeEnd: keyrange.Span{To: s.To}.End(), KeysOnly: true}
 	err = c.Store.RangeStream(ctx, r, 1, func(part *pb.RangeResponse) error {
 		if len(part.Kvs) > 0 {
 			key = part.Kvs[0].Key
@@ -113,18 +108,4 @@ func (s span) intersect(t span) span {
 		s.To = t.To
 	}
 	return s
-}
-
-// successor returns the smallest key that is greater than key.
-func successor(key []byte) []byte { return append(slices.Clip(key), 0) }
-
-// prefixEnd returns the smallest key that is greater than all keys with the prefix, or nil
-// if there is no such key.
-func prefixEnd(prefix []byte) []byte {
-	for i, b := range slices.Backward(prefix) {
-		if b < 0xff {
-			return append(prefix[:i:i], b+1)
-		}
-	}
-	return nil
 }

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -120,7 +121,7 @@ func TestListHasExactlyTheReadableKeys(t *testing.T) {
 		var permissions []*authpb.Permission
 		for range 4 {
 			key := word(2)
-			end := [][]byte{nil, []byte(noEnd), prefixEnd(key), slices.Concat(key, word(2))}[random.IntN(4)]
+			end := [][]byte{nil, {0}, keyrange.Prefix(key).To, slices.Concat(key, word(2))}[random.IntN(4)]
 			permissions = append(permissions, &authpb.Permission{PermType: authpb.Permission_Type(random.IntN(3)), Key: key, RangeEnd: end})
 		}
 		s := newStore(t, keys)

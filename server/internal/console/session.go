@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -39,14 +40,11 @@ func (u user) spans(kind authpb.Permission_Type) []span {
 			if p.GetPermType() != kind && p.GetPermType() != authpb.Permission_READWRITE {
 				continue
 			}
-			s := span{p.GetKey(), p.GetRangeEnd()}
-			switch string(s.To) {
-			case "":
-				s.To = successor(s.From)
-			case noEnd:
-				s.To = nil
+			s := keyrange.Of(p.GetKey(), p.GetRangeEnd())
+			if s.Single {
+				s.To = keyrange.After(s.From)
 			}
-			out = append(out, s)
+			out = append(out, span{s.From, s.To})
 		}
 	}
 	slices.SortFunc(out, func(a, b span) int { return bytes.Compare(a.From, b.From) })

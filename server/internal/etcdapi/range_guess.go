@@ -5,13 +5,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/server/internal/budget"
 )
 
 const (
-	keyStructBytes = 128 // memory of a key in a response, without key and value
-	usualKeyBytes  = 128
-	minPageKeys    = 32 // a range with a lower limit does not count as the page of a list
+	usualKeyBytes = 128
+	minPageKeys   = 32 // a range with a lower limit does not count as the page of a list
 )
 
 // readRange reads a range, and reserves the memory of its response.
@@ -41,7 +41,7 @@ func (s *Server) guessBytes(r *pb.RangeRequest) int64 {
 	if maxResponse := s.cfg.Budget.MaxResponse; maxResponse > 0 {
 		most = min(most, maxResponse)
 	}
-	perKey := int64(keyStructBytes + usualKeyBytes)
+	perKey := int64(keyrange.KeyBytes + usualKeyBytes)
 	if !r.GetKeysOnly() {
 		perKey = 1 + s.pageBytesPerKey.Load()*3/2
 	}
@@ -77,7 +77,7 @@ func (s *Server) readInSpareMemory(ctx context.Context, r *pb.RangeRequest, n in
 // memoryOf returns the bytes that the keys of a response take. resp may be nil.
 func memoryOf(resp *pb.RangeResponse) (n int64) {
 	for _, kv := range resp.GetKvs() {
-		n += int64(keyStructBytes + len(kv.Key) + len(kv.Value))
+		n += int64(keyrange.KeyBytes + len(kv.Key) + len(kv.Value))
 	}
 	return n
 }

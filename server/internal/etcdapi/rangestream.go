@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -50,7 +51,7 @@ func (s *Server) reserveForStream(ctx context.Context, r *pb.RangeRequest) (*bud
 	// A part ends with the value that fills it. A range in another order than that of the
 	// keys is read completely before the first part.
 	onePart := int64(streamedBytes + s.cfg.MaxRequestBytes)
-	inKeyOrder := r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() != pb.RangeRequest_DESCEND
+	inKeyOrder := keyrange.InKeyOrder(r)
 	bulk := s.Account(ctx, budget.Bulk, r.GetKey(), r.GetRangeEnd())
 	if inKeyOrder {
 		if held := bulk.TryReserve(onePart); held != nil { // there is no need to measure

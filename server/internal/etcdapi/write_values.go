@@ -1,13 +1,13 @@
 package etcdapi
 
 import (
-	"bytes"
 	"context"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 )
@@ -140,10 +140,9 @@ func appendPuts(puts []*pb.PutRequest, op *pb.RequestOp) []*pb.PutRequest {
 
 // putInto returns the size of the puts whose keys r selects.
 func putInto(r *pb.RangeRequest, puts []*pb.PutRequest) (n int64) {
-	from, end := r.GetKey(), r.GetRangeEnd()
+	span := keyrange.Of(r.GetKey(), r.GetRangeEnd())
 	for _, p := range puts {
-		order := bytes.Compare(p.GetKey(), from)
-		if order == 0 || order > 0 && (string(end) == "\x00" || bytes.Compare(p.GetKey(), end) < 0) {
+		if span.Contains(p.GetKey()) {
 			n += int64(len(p.GetKey()) + len(p.GetValue()))
 		}
 	}

@@ -1,7 +1,6 @@
 package migration
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // errDiffers is wrapped by errors that describe a difference between etcd and muster.
@@ -64,7 +65,7 @@ func (c *comparison) compareAll(ctx context.Context) error {
 				return nil
 			}
 			// etcd visits every key of a range, whatever the limit, so the range must be exact.
-			end := keyAfter(part.Kvs[len(part.Kvs)-1].Key)
+			end := keyrange.After(part.Kvs[len(part.Kvs)-1].Key)
 			var err error
 			if len(from)+len(end) <= stepBytes/16 {
 				err = c.compareRange(ctx, from, end, revision, part.Kvs)
@@ -126,6 +127,3 @@ func (c *comparison) compareRange(ctx context.Context, from, end []byte, revisio
 	}
 	return nil
 }
-
-// keyAfter returns the lowest key that is greater than key.
-func keyAfter(key []byte) []byte { return append(bytes.Clone(key), 0) }

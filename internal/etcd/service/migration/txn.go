@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
 // A watch shows the changes of a revision, but not the request that made them. This file
@@ -156,21 +158,21 @@ func (s *shortener) delete(keys []*mvccpb.KeyValue) (op *pb.RequestOp, n int) {
 	// Find the start first. Two long keys may not fit into one request, not even a read.
 	first := keys[0].Key
 	from := first[:shortestPrefix(first, func(prefix []byte) bool { return s.deletes(prefix, first, 0) })]
-	covers := func(n int) bool { return s.deletes(from, keyAfter(keys[n-1].Key), n) }
+	covers := func(n int) bool { return s.deletes(from, keyrange.After(keys[n-1].Key), n) }
 	n = 1
 	for 2*n <= len(keys) && covers(2*n) {
 		n *= 2
 	}
 	n += sort.Search(min(n-1, len(keys)-n), func(i int) bool { return !covers(n + i + 1) })
 	// Counting to the end of all keys is slow, so do it only if it may help.
-	_, putLater := s.changesIn(from, keyAfter(keys[min(n, len(keys)-1)].Key))
+	_, putLater := s.changesIn(from, keyrange.After(keys[min(n, len(keys)-1)].Key))
 	if (putLater || n == len(keys) && len(keys[n-1].Key) > shortKey) && s.deletes(from, allKeys, len(keys)) {
 		return deleteOp(from, allKeys), len(keys)
 	}
-	end := keyAfter(keys[n-1].Key)
-	length := shortestPrefix(end, func(prefix []byte) bool { return s.deletes(from, prefixEnd(prefix), n) })
+	end := keyrange.After(keys[n-1].Key)
+	length := shortestPrefix(end, func(prefix []byte) bool { return s.deletes(from, keyrange.Prefix(prefix).End(), n) })
 	if length < len(end) {
-		end = prefixEnd(end[:length])
+		end = keyrange.Prefix(end[:length]).End()
 	}
 	if n == 1 && len(first) <= len(from)+len(end) {
 		return deleteOp(first, nil), 1
@@ -222,14 +224,4 @@ func shortestPrefix(key []byte, ok func(prefix []byte) bool) int {
 		low, high = high+1, min(2*high, len(key))
 	}
 	return low + sort.Search(high-low, func(i int) bool { return ok(key[:low+i]) })
-}
-
-// prefixEnd returns the end of the range of keys that begin with prefix.
-func prefixEnd(prefix []byte) []byte {
-	for i, b := range slices.Backward(prefix) {
-		if b < 0xff {
-			return append(bytes.Clone(prefix[:i]), b+1)
-		}
-	}
-	return allKeys
 }

@@ -1,8 +1,14 @@
-package mvcc
+// Package keyrange has the rules of etcd's range requests that the store, the server and the
+// commands share: which keys a request selects, in which order, and at what cost in memory.
+package keyrange
 
 import (
 	"bytes"
 	"slices"
+	"unsafe"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
 // Span is a range of keys. The zero Span contains all keys.
@@ -12,9 +18,9 @@ type Span struct {
 	Single bool   // only the key From; To is ignored
 }
 
-// SpanOf returns the keys that key and range_end of a request select. As in etcd, no
+// Of returns the keys that key and range_end of a request select. As in etcd, no
 // range_end stands for a single key, and the range_end "\x00" for no upper end.
-func SpanOf(key, end []byte) Span {
+func Of(key, end []byte) Span {
 	switch {
 	case len(end) == 0:
 		return Span{From: key, Single: true}
@@ -22,6 +28,27 @@ func SpanOf(key, end []byte) Span {
 		return Span{From: key}
 	}
 	return Span{From: key, To: end}
+}
+
+// Prefix returns the keys that begin with prefix.
+func Prefix(prefix []byte) Span {
+	for i, b := range slices.Backward(prefix) {
+		if b < 0xff {
+			return Span{From: prefix, To: append(prefix[:i:i], b+1)}
+		}
+	}
+	return Span{From: prefix}
+}
+
+// After returns the smallest key that is greater than key, in new memory.
+func After(key []byte) []byte { return append(slices.Clip(key), 0) }
+
+// End returns the range_end of a request for s, which must not be a single key.
+func (s Span) End() []byte {
+	if s.To == nil {
+		return []byte{0}
+	}
+	return s.To
 }
 
 // Empty reports whether the span contains no key.
@@ -33,18 +60,6 @@ func (s Span) Contains(key []byte) bool {
 		return bytes.Equal(key, s.From)
 	}
 	return bytes.Compare(key, s.From) >= 0 && (s.To == nil || bytes.Compare(key, s.To) < 0)
-}
-
-// Bounds returns the bounds of the span's versions in Pebble. The span must not be a
-// single key.
-func (s Span) Bounds() (lower, upper []byte) { return s.appendBounds(keySpace, nil, nil) }
-
-func (s Span) appendBounds(space byte, lower, upper []byte) ([]byte, []byte) {
-	lower = appendBound(lower, space, s.From)
-	if s.To == nil {
-		return lower, append(upper, space+1)
-	}
-	return lower, appendBound(upper, space, s.To)
 }
 
 // Spans is an immutable set of keys, stored as sorted ranges that neither overlap nor
@@ -59,7 +74,7 @@ func (s Spans) With(more ...Span) Spans {
 	all := slices.Concat(s, more)
 	for i, m := range all {
 		if m.Single {
-			all[i] = Span{From: m.From, To: append(bytes.Clone(m.From), 0)}
+			all[i] = Span{From: m.From, To: After(m.From)}
 		}
 	}
 	slices.SortFunc(all, func(a, b Span) int { return bytes.Compare(a.From, b.From) })
@@ -93,3 +108,11 @@ func (s Spans) Contains(span Span) bool {
 	}
 	return span.Single || s[i].To == nil || span.To != nil && bytes.Compare(span.To, s[i].To) <= 0
 }
+
+// InKeyOrder reports whether the response to r lists its keys in ascending order.
+func InKeyOrder(r *pb.RangeRequest) bool {
+	return r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() != pb.RangeRequest_DESCEND
+}
+
+// KeyBytes is the memory of one key in a response, without the bytes of key and value.
+const KeyBytes = int(unsafe.Sizeof(mvccpb.KeyValue{}) + unsafe.Sizeof(&mvccpb.KeyValue{}))

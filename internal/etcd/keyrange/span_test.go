@@ -1,4 +1,4 @@
-package mvcc
+package keyrange
 
 import (
 	"fmt"
@@ -29,12 +29,12 @@ func TestSpans(t *testing.T) {
 		key := keys[rnd.IntN(len(keys))]
 		switch rnd.IntN(4) {
 		case 0:
-			return SpanOf(key, nil)
+			return Of(key, nil)
 		case 1:
-			return SpanOf(key, []byte{0})
+			return Of(key, []byte{0})
 		}
 		for {
-			if s := SpanOf(key, keys[rnd.IntN(len(keys))]); !s.Empty() {
+			if s := Of(key, keys[rnd.IntN(len(keys))]); !s.Empty() {
 				return s
 			}
 			key = keys[rnd.IntN(len(keys))]
@@ -71,7 +71,7 @@ func TestSpans(t *testing.T) {
 			}
 		}
 	}
-	set := Spans{}.With(SpanOf([]byte("k"), []byte{0}), SpanOf([]byte("c"), []byte("e")), SpanOf([]byte("m"), nil), SpanOf([]byte("a"), []byte("c")), SpanOf([]byte("z"), []byte("y")))
+	set := Spans{}.With(Of([]byte("k"), []byte{0}), Of([]byte("c"), []byte("e")), Of([]byte("m"), nil), Of([]byte("a"), []byte("c")), Of([]byte("z"), []byte("y")))
 	if len(set) != 2 {
 		t.Errorf("spans that touch were not merged: %v", set)
 	}
@@ -82,8 +82,18 @@ func TestSpans(t *testing.T) {
 		{"a", "e", true}, {"b", "d", true}, {"a", "f", false}, {"a", "\x00", false}, {"", "b", false},
 		{"k", "\x00", true}, {"z", "\x00", true}, {"j", "\x00", false}, {"e", "", false}, {"d", "a", true},
 	} {
-		if got := set.Contains(SpanOf([]byte(c.key), []byte(c.end))); got != c.want {
+		if got := set.Contains(Of([]byte(c.key), []byte(c.end))); got != c.want {
 			t.Errorf("key %q, range_end %q: %v", c.key, c.end, got)
+		}
+	}
+}
+
+func TestPrefix(t *testing.T) {
+	for prefix, end := range map[string]string{"": "\x00", "a": "b", "a/": "a0", "a\xff\xff": "b", "\xff": "\x00"} {
+		key := []byte(prefix)
+		s := Prefix(key)
+		if string(s.End()) != end || string(key) != prefix || !s.Contains(After(key)) {
+			t.Errorf("Prefix(%q) is %q to %q, want the end %q", prefix, key, s.End(), end)
 		}
 	}
 }
