@@ -89,19 +89,20 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 	}
 	listen := address.List(c.PeerListen)
 	for _, a := range listen {
-		c.checkPeer(fault, "PeerListen (--peer-listen)", a, false)
+		c.checkPeer(fault, "Config.PeerListen", a, false)
 	}
 	if len(listen) > 0 && c.PeerAdvertise == "" {
 		if a, err := address.Parse(listen[0]); err == nil && unspecified(a.Host) {
-			fault("PeerListen %q means all addresses of this machine; set PeerAdvertise (--peer-advertise) to one that others can reach", c.PeerListen)
+			fault("Config.PeerListen %q means all addresses of this machine; set Config.PeerAdvertise to one that others can reach",
+				c.PeerListen)
 		}
 	}
 	if c.PeerAdvertise != "" {
-		c.checkPeer(fault, "PeerAdvertise (--peer-advertise)", c.PeerAdvertise, true)
+		c.checkPeer(fault, "Config.PeerAdvertise", c.PeerAdvertise, true)
 	}
 	for _, a := range addrs(c.ClientAdvertise) {
 		if !isSocket(a) {
-			checkAddr(fault, "ClientAdvertise (--advertise)", a, true)
+			checkAddr(fault, "Config.ClientAdvertise", a, true)
 		}
 	}
 }
@@ -112,9 +113,9 @@ func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable 
 	secure := c.PeerTLS.on()
 	switch a := checkAddr(fault, what, s, reachable); {
 	case a.Scheme == "https" && !secure:
-		fault("%s %q: without PeerTLS (--peer-tls-cert or --peer-auto-tls) members speak no TLS; set it, or leave https:// out", what, s)
+		fault("%s %q: without Config.PeerTLS members speak no TLS; set it, or leave https:// out", what, s)
 	case a.Scheme == "http" && secure:
-		fault("%s %q: with PeerTLS (--peer-tls-cert or --peer-auto-tls) members speak TLS; leave http:// out", what, s)
+		fault("%s %q: with Config.PeerTLS members speak TLS; leave http:// out", what, s)
 	}
 }
 

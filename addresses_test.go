@@ -60,8 +60,8 @@ func TestAmbiguousAddressesAreRefused(t *testing.T) {
 		want string // "": none
 	}{
 		{muster.Config{Seeds: []string{"https://a:1"}, PeerTLS: secure}, ""},
-		{muster.Config{Seeds: []string{"https://a:1"}}, `seed "https://a:1": without PeerTLS`},
-		{muster.Config{Seeds: []string{"http://a:1"}, PeerTLS: secure}, `seed "http://a:1": with PeerTLS`},
+		{muster.Config{Seeds: []string{"https://a:1"}}, `seed "https://a:1": without Config.PeerTLS`},
+		{muster.Config{Seeds: []string{"http://a:1"}, PeerTLS: secure}, `seed "http://a:1": with Config.PeerTLS`},
 		{muster.Config{Seeds: []string{"http://a:1/v2"}}, `seed "http://a:1/v2" has a path`},
 		{muster.Config{Seeds: []string{"http://me:pw@a:1"}}, "has a user name"},
 		{muster.Config{Seeds: []string{"a"}}, `seed "a" is not host:port`},

@@ -213,11 +213,11 @@ func (c Config) Validate() error {
 func (c Config) noStartMode() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
 
 var errNoWay = errors.New(`the configuration doesn't say how to found or join a cluster; choose one of
-  Seeds (--seeds a:2380,b:2380,c:2380)  found a cluster together with these nodes, or join the one they are in
-  Expect and Seeds (--expect 3)         found a cluster of any three nodes that meet through the seeds, or join theirs
-  Expect and Discovery (--discover dns:muster.default.svc --expect 3)  the same, with nodes that DNS, a file or multicast finds
-  Single (--single)                     found a cluster of one, at once; others can join it
-  JoinOnly and Seeds (--join-only)      join the cluster that these nodes are in, never found one`)
+  Config.Seeds, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
+  Config.Expect 3 and Config.Seeds: found a cluster of any three nodes that meet through the seeds, or join theirs
+  Config.Expect 3 and Config.Discovery: the same, with nodes that DNS, a file or multicast finds
+  Config.Single: found a cluster of one, at once; others can join it
+  Config.JoinOnly and Config.Seeds: join the cluster that these nodes are in, never found one`)
 
 func configError(faults []error) error {
 	if len(faults) == 0 {
@@ -226,60 +226,62 @@ func configError(faults []error) error {
 	return fmt.Errorf("%w: %w", ErrConfig, errors.Join(faults...))
 }
 
+// faults returns all mistakes in c. The texts name each field as Config.Field, which the muster
+// command replaces by its flag.
 func (c Config) faults() []error {
 	written := c
 	c = c.withDefaults()
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
 	if c.DataDir == "" {
-		fault("no data directory: set DataDir (--data-dir)")
+		fault("no data directory: set Config.DataDir")
 	}
 	if c.Name == "" {
-		fault("no name: set Name (--name)")
+		fault("no name: set Config.Name")
 	}
 	if c.Single && len(c.Seeds) > 0 {
-		fault("both Single and Seeds: Single founds a cluster of one node, Seeds one of several; choose one")
+		fault("both Config.Single and Config.Seeds: the first founds a cluster of one node, the second one of several; choose one")
 	}
 	if c.Single && c.JoinOnly {
-		fault("both Single and JoinOnly: a node either founds or joins; choose one")
+		fault("both Config.Single and Config.JoinOnly: a node either founds or joins; choose one")
 	}
 	if c.JoinOnly && len(c.Seeds) == 0 && len(c.Discovery) == 0 {
-		fault("JoinOnly without Seeds: set the addresses of members (--seeds), or a Discovery that finds them")
+		fault("Config.JoinOnly without Config.Seeds: set the addresses of members, or set Config.Discovery to find them")
 	}
 	if len(c.Discovery) > 0 && c.Expect == 0 && !c.JoinOnly && !c.Single {
-		fault("Discovery without Expect or JoinOnly: set the number of founders (--expect), or let this node only join a cluster (--join-only)")
+		fault("Config.Discovery without Config.Expect or Config.JoinOnly: set the number of founders, or let this node only join")
 	}
 	if slices.Contains(c.Discovery, nil) {
-		fault("Discovery contains a nil provider")
+		fault("Config.Discovery contains a nil provider")
 	}
 	c.checkExpect(fault)
 	if c.PinFile != "" && within(c.DataDir, c.PinFile) {
-		fault("PinFile (--pin-file) %q is inside the data directory: it would be lost with it", c.PinFile)
+		fault("Config.PinFile %q is inside the data directory: it would be lost with it", c.PinFile)
 	}
 	written.addressFaults(fault)
 	if c.HeartbeatInterval < time.Millisecond {
-		fault("heartbeat interval %v: at least 1ms", c.HeartbeatInterval)
+		fault("Config.HeartbeatInterval %v: at least 1ms", c.HeartbeatInterval)
 	}
 	if c.ElectionTimeout < 5*c.HeartbeatInterval {
-		fault("election timeout %v: at least five heartbeats (%v)", c.ElectionTimeout, 5*c.HeartbeatInterval)
+		fault("Config.ElectionTimeout %v: at least five heartbeats (%v)", c.ElectionTimeout, 5*c.HeartbeatInterval)
 	}
 	if err := c.Policy.Validate(); err != nil {
-		fault("policy: %w", err)
+		fault("Config.Policy: %w", err)
 	}
 	if c.Policy.Paused != "" {
-		fault("policy: paused can't be configured; use Node.SetPolicy (muster pause) when the cluster runs")
+		fault("Config.Policy: paused can't be configured; use Node.SetPolicy when the cluster runs")
 	}
 	c.PeerTLS.faults(fault)
 	for i, token := range c.tokens() {
 		if len(token) < minToken {
-			fault("JoinToken (--join-token-file): line %d has %d bytes; a token must have at least %d random bytes", i+1, len(token), minToken)
+			fault("Config.JoinToken: line %d has %d bytes; a token must have at least %d random bytes", i+1, len(token), minToken)
 		}
 	}
 	if c.JoinToken != "" && len(c.tokens()) == 0 {
-		fault("JoinToken (--join-token-file) is blank")
+		fault("Config.JoinToken is blank")
 	}
 	if c.MaxCommandBytes < 1 || c.MaxCommandBytes > 32<<20 {
-		fault("maximum command size %d: want 1 byte to 32 MiB", c.MaxCommandBytes)
+		fault("Config.MaxCommandBytes %d: want 1 byte to 32 MiB", c.MaxCommandBytes)
 	}
 	return faults
 }
@@ -298,18 +300,18 @@ func (c Config) checkExpect(fault func(string, ...any)) {
 	case c.Expect == 0:
 		return
 	case c.Expect == 1:
-		fault("Expect 1 (--expect 1): to found a cluster of one node, use Single (--single)")
+		fault("Config.Expect 1: to found a cluster of one node, use Config.Single")
 	case c.Expect < 0 || c.Expect > maxExpect:
-		fault("Expect %d (--expect): want the number of founders, 2 to %d; more nodes than that can join", c.Expect, maxExpect)
+		fault("Config.Expect %d: want the number of founders, 2 to %d; more nodes than that can join", c.Expect, maxExpect)
 	}
 	if c.Single {
-		fault("both Expect and Single: a node founds either with others or alone; choose one")
+		fault("both Config.Expect and Config.Single: a node founds either with others or alone; choose one")
 	}
 	if c.JoinOnly {
-		fault("both Expect and JoinOnly: a node either founds or joins; choose one")
+		fault("both Config.Expect and Config.JoinOnly: a node either founds or joins; choose one")
 	}
 	if len(c.Seeds) == 0 && len(c.Discovery) == 0 {
-		fault("Expect without Seeds: set the address of at least one other node (--seeds), or a Discovery that finds some")
+		fault("Config.Expect without Config.Seeds: set the address of at least one other node, or set Config.Discovery to find some")
 	}
 }
 

@@ -73,32 +73,34 @@ func (p PeerTLS) port() certs.Port {
 }
 
 func (p PeerTLS) faults(fault func(string, ...any)) {
+	const peerFiles = "Config.PeerTLS.CertFile, Config.PeerTLS.KeyFile and Config.PeerTLS.CAFile"
 	if len(p.AllowedCNs) > 0 && len(p.AllowedHostnames) > 0 {
-		fault("PeerTLS: both AllowedCNs (--peer-cert-allowed-cn) and AllowedHostnames (--peer-cert-allowed-hostname): choose one")
+		fault("both Config.PeerTLS.AllowedCNs and Config.PeerTLS.AllowedHostnames: choose one")
 	}
 	if p.Source != nil {
 		if p.Auto || p.port().Files != (certs.Files{}) {
-			fault("PeerTLS.Source replaces Auto and all files of PeerTLS: set only one of these")
+			fault("Config.PeerTLS.Source replaces Config.PeerTLS.Auto and all files: set only one of these")
 		}
 		return
 	}
 	if p.files() && (p.CertFile == "" || p.KeyFile == "" || p.CAFile == "" && !p.SystemRoots) {
-		fault("PeerTLS (--peer-tls-cert, --peer-tls-key, --peer-tls-ca): set all three, or none; SystemRoots (--peer-tls-system-roots) replaces the third")
+		fault(peerFiles + ": set all three, or none; Config.PeerTLS.SystemRoots replaces the third")
 	}
 	if p.SystemRoots && (p.CAFile != "" || p.CertFile == "") {
-		fault("PeerTLS: SystemRoots (--peer-tls-system-roots) requires --peer-tls-cert and --peer-tls-key, and replaces --peer-tls-ca")
+		fault("Config.PeerTLS.SystemRoots requires Config.PeerTLS.CertFile and Config.PeerTLS.KeyFile, " +
+			"and replaces Config.PeerTLS.CAFile")
 	}
 	if (p.ClientCertFile == "") != (p.ClientKeyFile == "") {
-		fault("PeerTLS: ClientCertFile (--peer-tls-client-cert) and ClientKeyFile (--peer-tls-client-key): set both, or none")
+		fault("Config.PeerTLS.ClientCertFile and Config.PeerTLS.ClientKeyFile: set both, or none")
 	}
 	if p.ClientCertFile != "" && !p.files() {
-		fault("PeerTLS: ClientCertFile (--peer-tls-client-cert) requires --peer-tls-cert, --peer-tls-key and --peer-tls-ca")
+		fault("Config.PeerTLS.ClientCertFile requires " + peerFiles)
 	}
 	if p.Auto && p.files() {
-		fault("PeerTLS: both Auto (--peer-auto-tls) and files (--peer-tls-cert, --peer-tls-key, --peer-tls-ca): choose one")
+		fault("both Config.PeerTLS.Auto and files (" + peerFiles + "): choose one")
 	}
 	if !p.files() && (p.CRLFile != "" || len(p.AllowedCNs) > 0 || len(p.AllowedHostnames) > 0) {
-		fault("PeerTLS: CRLFile (--peer-crl-file), AllowedCNs (--peer-cert-allowed-cn) and AllowedHostnames (--peer-cert-allowed-hostname) require --peer-tls-cert, --peer-tls-key and --peer-tls-ca")
+		fault("Config.PeerTLS.CRLFile, Config.PeerTLS.AllowedCNs and Config.PeerTLS.AllowedHostnames require " + peerFiles)
 	}
 }
 
@@ -117,7 +119,7 @@ func (p PeerTLS) secure(n Network) (Network, error) {
 		port.Name = "which is self-signed"
 	}
 	if err := port.Check(); err != nil {
-		return nil, configError([]error{fmt.Errorf("PeerTLS: %w", err)})
+		return nil, configError([]error{fmt.Errorf("TLS between members: %w", err)})
 	}
 	return transport.Secure(n, port), nil
 }

@@ -57,14 +57,14 @@ func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint6
 	if opt.Name == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return Restoration{}, fmt.Errorf("%w: this machine has no host name; name the member: %w", ErrConfig, err)
+			return Restoration{}, fmt.Errorf("%w: this machine has no host name; set RestoreOptions.Name: %w", ErrConfig, err)
 		}
 		opt.Name = host
 	}
 	seeds := addrs(opt.Seeds)
 	for _, seed := range seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
-			return Restoration{}, fmt.Errorf("%w: Seeds: %w", ErrConfig, err)
+			return Restoration{}, fmt.Errorf("%w: RestoreOptions.Seeds: %w", ErrConfig, err)
 		}
 	}
 	r, err := recovery.Restore(dir, recovery.RestoreOptions{

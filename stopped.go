@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -16,7 +17,8 @@ import (
 func whyStopped(err error, name string) event.Reason {
 	withFix := func(why func(string, diagnose.Advice) event.Reason, refusal wire.RefusalCode) event.Reason {
 		fix := diagnose.Fix(refusal, name)
-		return why(strings.TrimSuffix(err.Error(), "; "+string(fix)), fix) // the error has the advice for the log
+		// The error ends with the same advice, for the log.
+		return why(strings.TrimSuffix(err.Error(), "; "+member.ErrorText(string(fix))), fix)
 	}
 	switch {
 	case errors.Is(err, ErrRemoved):

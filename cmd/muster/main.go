@@ -63,7 +63,8 @@ func (a *app) run(args []string) exit.Code {
 
 // printError prints an error, and the hint that belongs to it.
 func (a *app) printError(err error) {
-	fmt.Fprintf(a.err, "muster: %s\n", strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "\n        "))
+	text := withFlagNames(strings.TrimSpace(err.Error()))
+	fmt.Fprintf(a.err, "muster: %s\n", strings.ReplaceAll(text, "\n", "\n        "))
 	var e *exit.Error
 	if errors.As(err, &e) && e.Hint != "" {
 		fmt.Fprintln(a.err, e.Hint)

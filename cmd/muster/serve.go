@@ -66,7 +66,7 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		return exit.Usagef("%w", err)
 	}
 	defer closeLog()
-	log, err := logging.New(out, flags.LogLevel, flags.LogFormat)
+	log, err := logging.New(flagNameWriter{out}, flags.LogLevel, flags.LogFormat)
 	if err != nil {
 		return exit.Usagef("%w", err)
 	}
@@ -117,7 +117,7 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 			_ = manager.Stopping("stopping: transferring leadership and finishing requests")
 			return stop(ctx, srv, signals)
 		case !errors.Is(err, muster.ErrNeedsRepair):
-			_ = manager.Stopping(err.Error())
+			_ = manager.Stopping(withFlagNames(err.Error()))
 			return err
 		}
 		log.Warn("restarting the node to repair its data")

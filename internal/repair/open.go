@@ -137,7 +137,7 @@ func withAdvice(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w; this node knows no other copy to repair it from: put the file back, or restore a backup "+
-		"with `muster restore`; if other members run, start this node with an empty data directory and --join-only", err)
+		"with muster.Restore; if other members run, start this node with an empty data directory and Config.JoinOnly", err)
 }
 
 // loadState sets d.state. If the file is damaged or missing, it returns that error, and takes the

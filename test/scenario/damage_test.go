@@ -387,7 +387,7 @@ func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {
 			for range 10 { // as under a supervisor
 				_, err := c.TryStart("n1")
 				if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "put the file back") ||
-					!strings.Contains(err.Error(), "an empty data directory and --join-only") {
+					!strings.Contains(err.Error(), "an empty data directory and Config.JoinOnly") {
 					t.Fatalf("start with damaged %s: %v", kind, err)
 				}
 			}

@@ -3,6 +3,7 @@ package member
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -30,11 +31,17 @@ func (s *State) ended() error {
 		return fmt.Errorf("%w (at index %d of cluster %s): its data directory can't be used again; start with an empty one to join as a new member",
 			ErrRemoved, s.Tombstone, s.ClusterID)
 	case s.RolledBack != "":
-		return fmt.Errorf("%w: %s", ErrRolledBack, s.RolledBack)
+		return fmt.Errorf("%w: %s", ErrRolledBack, ErrorText(s.RolledBack))
 	case s.Outdated != "":
-		return fmt.Errorf("%w: %s", ErrOldGeneration, s.Outdated)
+		return fmt.Errorf("%w: %s", ErrOldGeneration, ErrorText(s.Outdated))
 	}
 	return nil
+}
+
+// ErrorText returns State.RolledBack or State.Outdated as the text of an error. These fields end
+// with the advice of `muster why`, which names a flag; the library's errors name fields of Config.
+func ErrorText(stored string) string {
+	return strings.ReplaceAll(stored, "--join-only", "Config.JoinOnly")
 }
 
 // Refused handles another member's refusal of a connection from this node. Some

@@ -46,7 +46,8 @@ func (m *Member) loadPin() error {
 	case err != nil:
 		return err
 	case found && m.pin.Cluster != m.cfg.Cluster:
-		return fmt.Errorf("%w: %s is for a cluster named %q, but this node was started for %q; correct --cluster or --pin-file", ErrPin, path, m.pin.Cluster, m.cfg.Cluster)
+		return fmt.Errorf("%w: %s is for a cluster named %q, but this node was started for %q; correct Config.Cluster or Config.PinFile",
+			ErrPin, path, m.pin.Cluster, m.cfg.Cluster)
 	case found && m.pin.ClusterID.IsZero():
 		return fmt.Errorf("%w: %s names no cluster; restore the file, or delete it if the node's cluster no longer exists", ErrPin, path)
 	case found && inCluster && m.pin.ClusterID != m.state.ClusterID:

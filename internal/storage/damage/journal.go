@@ -131,7 +131,7 @@ func (j *Journal) CheckLimits() error {
 	for _, l := range limits {
 		if n := len(r.Times) - l.repairs - 1; r.Pending() && n >= 0 && time.Since(r.Times[n]).Abs() < l.within {
 			return fmt.Errorf("%w: more than %d times within %s, and now: %s; replace the disk, and start this node "+
-				"with an empty data directory and --join-only; to try this disk again, delete %s",
+				"with an empty data directory and Config.JoinOnly; to try this disk again, delete %s",
 				ErrRecurring, l.repairs, event.Span(l.within.Milliseconds()), r.Repair.Damage.Err, j.dir.RepairsPath())
 		}
 	}

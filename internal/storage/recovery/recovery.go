@@ -214,7 +214,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	name := opt.Cluster
 	switch {
 	case r.Unfit != "":
-		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, r.Unfit)
+		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, member.ErrorText(r.Unfit))
 	case name != "" && name != r.Cluster:
 		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory", ErrUnfit, r.Cluster, name)
 	}
