@@ -15,12 +15,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
-	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
-	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/server"
@@ -74,21 +71,16 @@ func memberConfig(m container.Member) (server.Config, error) {
 	if err := os.Chdir(m.Dir); err != nil {
 		return server.Config{}, err
 	}
-	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
-	flags := serveflags.New(set)
-	if i := slices.Index(m.Args, "--etcd-flags"); i >= 0 {
-		settings, err := container.EtcdSettings(m.Env, container.Mounted)
-		if err != nil {
+	var etcd *container.Settings
+	var err error
+	args := etcdArgs(slices.Concat([]string{"serve"}, m.Args))
+	if args[0] == etcdCommand {
+		if etcd, err = container.EtcdSettings(m.Env, container.Mounted); err != nil {
 			return server.Config{}, err
 		}
-		if _, err := settings.Parse(slices.Concat(m.Args[:i], m.Args[i+1:]), set); err != nil {
-			return server.Config{}, err
-		}
-	} else if err := set.Parse(m.Args); err != nil {
-		return server.Config{}, err
 	}
-	if _, err := config.Load(set, m.Env); err != nil {
+	flags, _, err := parseServe(args[1:], m.Env, etcd)
+	if err != nil {
 		return server.Config{}, err
 	}
 	return flags.ServerConfig(nil)

@@ -33,13 +33,33 @@ func etcdArgs(args []string) []string {
 	return slices.Concat([]string{etcdCommand}, args[1:i], args[i+1:])
 }
 
+// parseServe parses the arguments of `muster serve` without package cobra, and applies the
+// environment and the configuration file. The arguments are etcd's flags unless etcd is nil.
+// The notes in the result are all warnings for the log.
+func parseServe(args []string, env map[string]string, etcd *container.Settings) (*serveflags.Flags, *etcdflags.Result, error) {
+	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	set.ParseErrorsAllowlist.UnknownFlags = true // serve has flags that don't configure the server
+	flags, result := serveflags.New(set), &etcdflags.Result{}
+	var err error
+	if etcd == nil {
+		err = set.Parse(args)
+	} else if result, err = etcd.Parse(args, set); err == nil {
+		flags.SetRootPassword(etcd.RootPassword)
+		result.Notes = slices.Concat(etcd.Notes, result.Notes)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	warnings, err := config.Load(set, env) // with etcd's flags, for those that etcd doesn't have
+	result.Notes = slices.Concat(warnings, result.Notes)
+	return flags, result, err
+}
+
 func (a *app) serveEtcdCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
 		Short: "serve --etcd-flags",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-			flags := serveflags.New(set)
 			settings, err := container.EtcdSettings(a.env, container.Mounted)
 			if err != nil {
 				return exit.Usagef("%w", err)
@@ -49,12 +69,11 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 					return err
 				}
 			}
-			flags.SetRootPassword(settings.RootPassword)
 			settings.StoredNames = func(dir string) (member, cluster string) {
 				stored, _ := muster.Inspect(dir) // serve reports the error
 				return stored.Name, stored.Cluster
 			}
-			result, err := settings.Parse(args, set)
+			flags, result, err := parseServe(args, a.env, settings)
 			switch {
 			case errors.Is(err, etcdflags.ErrHelp):
 				return etcdflags.PrintHelp(a.out)
@@ -64,11 +83,7 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 			case err != nil:
 				return exit.Usagef("%w", err)
 			}
-			warnings, err := config.Load(set, a.env) // for flags that etcd doesn't have
-			if err != nil {
-				return exit.Usagef("%w", err)
-			}
-			warnings = slices.Concat(warnings, settings.Notes, result.Notes)
+			warnings := result.Notes
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}

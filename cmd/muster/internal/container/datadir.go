@@ -38,8 +38,11 @@ func (s *Settings) bitnamiDataDir(given string) string {
 }
 
 // mergeInto adds the variables ETCD_CFG_... to the settings of a configuration file, and
-// chooses the data directory.
+// chooses the data directory. Outside muster's image, it changes nothing.
 func (s *Settings) mergeInto(file map[string]string) {
+	if !Inside(s.Env) {
+		return
+	}
 	dataDir := func() string { return cmp.Or(file["data-dir"], cmp.Or(file["name"], "default")+".etcd") }
 	unmerged, previous := maps.Clone(file), dataDir()
 	maps.Copy(file, s.cfg)

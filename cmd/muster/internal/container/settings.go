@@ -77,10 +77,7 @@ func EtcdSettings(env map[string]string, mounted func(dir string) bool) (*Settin
 // Parse is like [etcdflags.Parse] with the environment s.Env. Like Bitnami's image, it merges
 // the variables ETCD_CFG_... into the settings of a configuration file. It may add to s.Notes.
 func (s *Settings) Parse(args []string, serve *pflag.FlagSet) (*etcdflags.Result, error) {
-	if !Inside(s.Env) {
-		return etcdflags.Parse(args, s.Env, serve)
-	}
-	return etcdflags.ParseEdited(args, s.Env, serve, s.mergeInto)
+	return etcdflags.Parse(args, s.Env, serve, s.mergeInto)
 }
 
 func (s *Settings) note(format string, args ...any) {

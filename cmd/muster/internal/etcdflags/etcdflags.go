@@ -3,6 +3,7 @@
 package etcdflags
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -50,13 +51,10 @@ type translator struct {
 // Parse translates etcd's arguments and environment variables, and stores the result in the
 // flag set of `muster serve`. As in etcd, the command line has priority over the
 // environment, and a configuration file replaces both. Parse reports all errors at once.
-func Parse(args []string, env map[string]string, serve *pflag.FlagSet) (*Result, error) {
-	return ParseEdited(args, env, serve, func(map[string]string) {})
-}
-
-// ParseEdited is like [Parse]. If there is a configuration file, it lets edit change the
-// settings that were read from the file. Their keys are the names of etcd's flags.
-func ParseEdited(args []string, env map[string]string, serve *pflag.FlagSet, edit func(map[string]string)) (*Result, error) {
+//
+// If there is a configuration file, edit may change the settings that were read from the
+// file. Their keys are the names of etcd's flags.
+func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func(map[string]string)) (*Result, error) {
 	t := &translator{given: map[string]string{}, serve: serve}
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
@@ -262,12 +260,7 @@ func (t *translator) logging() {
 }
 
 // valueOr returns the value of an etcd flag, or def if the flag is not set.
-func (t *translator) valueOr(name, def string) string {
-	if v := t.given[name]; v != "" {
-		return v
-	}
-	return def
-}
+func (t *translator) valueOr(name, def string) string { return cmp.Or(t.given[name], def) }
 
 // isTrue reports whether a boolean flag is set to true. It records an error for an
 // invalid value, so that a typing error can't turn a security setting off.

@@ -23,7 +23,7 @@ func parse(t *testing.T, environ []string, args ...string) (*Result, flags, erro
 	t.Helper()
 	set := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	f := serveflags.New(set)
-	r, err := Parse(args, config.Environment(environ), set)
+	r, err := Parse(args, config.Environment(environ), set, func(map[string]string) {})
 	if err != nil {
 		return r, flags{}, err
 	}
