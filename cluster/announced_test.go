@@ -39,7 +39,8 @@ func TestAnnouncements(t *testing.T) {
 func TestAdmit(t *testing.T) {
 	m := announcing()
 	got := m.Admit(Member{ID: 1, Name: "b", PeerAddr: "b.example:2", Role: Voter, Alias: 5, Wanted: Voter, MovesTo: "z:1"})
-	if want := (Member{ID: 1, Name: "b", PeerAddr: "b.example:2", Role: Learner, Alias: 9, Wanted: Learner}); got != want || len(m.Announced) != 1 {
+	if want := (Member{ID: 1, Name: "b", PeerAddr: "b.example:2", Role: Learner, Alias: 9, Wanted: Learner}); got != want ||
+		len(m.Announced) != 1 {
 		t.Errorf("admitted as %+v, %+v left", got, m.Announced)
 	}
 	if known, _ := m.Known(9); known != got || got.KnownAs() != 9 || !got.Awaits() {

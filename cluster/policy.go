@@ -116,7 +116,8 @@ func (p *Policy) set(key, value string) error {
 	switch key {
 	case "target-voters":
 		if p.TargetVoters, err = number(value); err == nil && value != "" && p.TargetVoters%2 == 0 {
-			err = fmt.Errorf("%d: want an odd number; an even number of voters survives no more failures than one voter less", p.TargetVoters)
+			err = fmt.Errorf("%d: want an odd number; an even number of voters survives no more failures than one voter less",
+				p.TargetVoters)
 		}
 	case "floor":
 		p.Floor, err = number(value)

@@ -42,11 +42,13 @@ func TestPolicySettings(t *testing.T) {
 // nothing is changed.
 func TestPolicyFaults(t *testing.T) {
 	p := Policy{LeaderZones: []string{"a"}}
-	_, err := p.Edited(map[string]string{"target-voters": "4", "dead-after": "soon", "stability": "never", "leader-zones": "x,x", "fish": "1"})
+	_, err := p.Edited(map[string]string{"target-voters": "4", "dead-after": "soon", "stability": "never",
+		"leader-zones": "x,x", "fish": "1"})
 	if err == nil {
 		t.Fatal("was taken")
 	}
-	for _, part := range []string{"target-voters 4", `"soon" is not a duration`, "stability never", `"x,x"`, `unknown setting "fish"`, "remove-after"} {
+	for _, part := range []string{"target-voters 4", `"soon" is not a duration`, "stability never",
+		`"x,x"`, `unknown setting "fish"`, "remove-after"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%v doesn't say %q", err, part)
 		}

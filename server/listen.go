@@ -49,10 +49,12 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 				fallthrough
 			case "https":
 				if !c.TLS.on() {
-					return nil, fmt.Errorf("%w: %s %s: there is no certificate to speak TLS with; give --tls-cert and --tls-key, or --auto-tls", muster.ErrConfig, what, a)
+					return nil, fmt.Errorf("%w: %s %s: there is no certificate to speak TLS with; "+
+						"give --tls-cert and --tls-key, or --auto-tls", muster.ErrConfig, what, a)
 				}
 			default:
-				return nil, fmt.Errorf("%w: %s %q: want host:port, or a URL that starts with http://, https://, unix:// or unixs://", muster.ErrConfig, what, a)
+				return nil, fmt.Errorf("%w: %s %q: want host:port, or a URL that starts with http://, https://, "+
+					"unix:// or unixs://", muster.ErrConfig, what, a)
 			}
 		}
 		switch {
@@ -77,7 +79,8 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 func listen(ctx context.Context, endpoints []*endpoint, purpose, flag string) (err error) {
 	for i, e := range endpoints {
 		if e.Listener, err = e.open(address.NetworkOf(ctx)); err != nil {
-			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag), closeAll(endpoints[:i]))
+			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
+				closeAll(endpoints[:i]))
 		}
 	}
 	return nil

@@ -148,7 +148,8 @@ func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
 	if err != nil {
 		err = fmt.Errorf("no response from %s: %w", addr, err)
 		if needsCert {
-			return exit.WithHint(err, "If the member does not accept its own certificate from a client, give it a metrics address\nwithout TLS: MUSTER_LISTEN_METRICS=http://127.0.0.1:2381.")
+			return exit.WithHint(err, "If the member does not accept its own certificate from a client, give it a metrics address\n"+
+				"without TLS: MUSTER_LISTEN_METRICS=http://127.0.0.1:2381.")
 		}
 		return err
 	}

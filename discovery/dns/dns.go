@@ -133,5 +133,6 @@ func (p *Provider) explain(err error) error {
 	if !errors.As(err, &dnsErr) || !dnsErr.IsNotFound {
 		return err
 	}
-	return fmt.Errorf("%w; the lookup will be retried. In Kubernetes, set publishNotReadyAddresses on the headless service: otherwise it lists only ready pods", err)
+	return fmt.Errorf("%w; the lookup will be retried. In Kubernetes, set publishNotReadyAddresses on the headless service: "+
+		"otherwise it lists only ready pods", err)
 }

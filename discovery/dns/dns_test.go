@@ -45,8 +45,10 @@ func (f *fake) LookupSRV(ctx context.Context, service, proto, name string) (stri
 }
 
 var (
-	someIPs = []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("::ffff:10.0.0.2"), netip.MustParseAddr("fd00::1")}
-	someSRV = []*net.SRV{{Target: "n2.x.", Port: 2381}, {Target: "n1.x.", Port: 2380}, {Target: "n1.x.", Port: 2380, Priority: 5}, {Target: ".", Port: 9}}
+	someIPs = []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.1"),
+		netip.MustParseAddr("::ffff:10.0.0.2"), netip.MustParseAddr("fd00::1")}
+	someSRV = []*net.SRV{{Target: "n2.x.", Port: 2381}, {Target: "n1.x.", Port: 2380},
+		{Target: "n1.x.", Port: 2380, Priority: 5}, {Target: ".", Port: 9}}
 )
 
 func TestContractOfNames(t *testing.T) {

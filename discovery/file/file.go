@@ -55,7 +55,8 @@ func (p *Provider) String() string { return "file " + p.Path }
 // read returns the addresses in the file, and an error for the invalid lines.
 func (p *Provider) read() ([]string, error) {
 	if info, err := os.Stat(p.Path); err == nil && !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%s is not a regular file; put a list of peers there, one host:port per line", p.Path) // opening a pipe could block
+		// Opening a pipe could block.
+		return nil, fmt.Errorf("%s is not a regular file; put a list of peers there, one host:port per line", p.Path)
 	}
 	b, err := textfile.ReadLimited(p.Path, textfile.MaxSettings)
 	if err != nil {

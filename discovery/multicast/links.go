@@ -48,7 +48,8 @@ func usableLinks(wanted []string) (links, error) {
 func noLink(wanted, unusable []string) error {
 	switch {
 	case len(unusable) > 0:
-		return fmt.Errorf("multicast: none of the network interfaces %s is up with an address and can multicast; bring one up, or find peers another way (dns, srv, file)", strings.Join(unusable, ", "))
+		return fmt.Errorf("multicast: none of the network interfaces %s is up with an address and can multicast; bring one up, "+
+			"or find peers another way (dns, srv, file)", strings.Join(unusable, ", "))
 	case len(wanted) > 0:
 		return fmt.Errorf("multicast: this machine has no network interface %s", strings.Join(wanted, ", "))
 	default:

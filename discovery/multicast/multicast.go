@@ -87,7 +87,8 @@ func (p *Provider) String() string {
 
 func (p *Provider) check(self string) error {
 	if p.Cluster == "" || len(p.Cluster) > maxCluster {
-		return fmt.Errorf("multicast: the name of the cluster has %d bytes; multicast discovery needs a name of 1 to %d bytes", len(p.Cluster), maxCluster)
+		return fmt.Errorf("multicast: the name of the cluster has %d bytes; multicast discovery needs a name of 1 to %d bytes",
+			len(p.Cluster), maxCluster)
 	}
 	if _, err := look.Addr(self); err != nil {
 		return fmt.Errorf("multicast: this node's address can't be announced: %w", err)

@@ -167,7 +167,8 @@ func TestErrors(t *testing.T) {
 		"no address":     {multicast.Provider{Cluster: "x"}, "0.0.0.0:1", []string{"0.0.0.0:1", "announced"}},
 		"no interface":   {multicast.Provider{Cluster: "x", Interfaces: []string{"nosuch0"}}, "10.0.0.1:1", []string{"nosuch0"}},
 		// It has no time to hear itself, as behind a firewall.
-		"deaf": {multicast.Provider{Cluster: "x", Listen: 1, Pace: quick, Interfaces: []string{lo}}, "127.0.0.1:1", []string{"own announcement", "5353", "firewall"}},
+		"deaf": {multicast.Provider{Cluster: "x", Listen: 1, Pace: quick, Interfaces: []string{lo}},
+			"127.0.0.1:1", []string{"own announcement", "5353", "firewall"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			text := firstError(t, &c.p, c.self)

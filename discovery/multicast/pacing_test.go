@@ -47,7 +47,8 @@ func TestAnotherNetworkIsAskedSoon(t *testing.T) {
 			defer cancel()
 			plugged := time.Now().Add(10 * time.Hour)
 			known := false
-			repeat(ctx, look.Pace{Min: time.Second, Max: time.Hour}, func() bool { return !known && time.Now().After(plugged) }, func() time.Time {
+			changed := func() bool { return !known && time.Now().After(plugged) }
+			repeat(ctx, look.Pace{Min: time.Second, Max: time.Hour}, changed, func() time.Time {
 				if late := time.Since(plugged); late > 0 {
 					if late > linksInterval+200*time.Millisecond {
 						t.Errorf("asked %v after the change", late)

@@ -104,7 +104,8 @@ const maxUnheard = 2
 // unheardError returns the error to report when this node doesn't receive its own
 // announcements, which suggests that multicast doesn't work.
 func (s *session) unheardError() error {
-	return fmt.Errorf("multicast: this node did not hear its own announcement on %v in %v: multicast seems to be blocked; allow UDP port 5353 and the groups 224.0.0.251 and ff02::fb in the firewall, or find peers another way", s.on, s.listen)
+	return fmt.Errorf("multicast: this node did not hear its own announcement on %v in %v: multicast seems to be blocked; "+
+		"allow UDP port 5353 and the groups 224.0.0.251 and ff02::fb in the firewall, or find peers another way", s.on, s.listen)
 }
 
 // changed reports whether the network interfaces have changed since the last query.
@@ -130,7 +131,8 @@ func (s *session) announce() error {
 		return err
 	}
 	if ip.IsLoopback() && !now.loopback() {
-		return fmt.Errorf("multicast: %s is a loopback address, and can't be announced on %v; advertise an address that other nodes can reach (--peer-advertise)", s.self, now)
+		return fmt.Errorf("multicast: %s is a loopback address, and can't be announced on %v; "+
+			"advertise an address that other nodes can reach (--peer-advertise)", s.self, now)
 	}
 	c4, c6, err := listen()
 	if err != nil {

@@ -47,7 +47,8 @@ func runCounter(t *testing.T, program string) {
 	processes := make([]*testproc.Process, 3)
 	for i := range processes {
 		p := &testproc.Process{Log: filepath.Join(dir, fmt.Sprint("log", i))}
-		if err := p.Start(program, "-dir", filepath.Join(dir, fmt.Sprint(i)), "-http", clients[i], "-peer", peers[i], "-seeds", strings.Join(peers, ",")); err != nil {
+		if err := p.Start(program, "-dir", filepath.Join(dir, fmt.Sprint(i)), "-http", clients[i],
+			"-peer", peers[i], "-seeds", strings.Join(peers, ",")); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(p.Kill)

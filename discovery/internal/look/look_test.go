@@ -23,9 +23,11 @@ func TestPace(t *testing.T) {
 			err  error
 			want time.Duration // the pause after it
 		}{
-			{"a:1", nil, time.Second}, {"a:1", nil, 2 * time.Second}, {"a:1", nil, 4 * time.Second}, {"a:1", nil, 8 * time.Second}, {"a:1", nil, 8 * time.Second},
+			{"a:1", nil, time.Second}, {"a:1", nil, 2 * time.Second}, {"a:1", nil, 4 * time.Second},
+			{"a:1", nil, 8 * time.Second}, {"a:1", nil, 8 * time.Second},
 			{"b:1", nil, time.Second}, {"b:1", nil, 2 * time.Second},
-			{"", errors.New("one"), time.Second}, {"", errors.New("another"), 2 * time.Second}, {"", errors.New("one more"), 4 * time.Second},
+			{"", errors.New("one"), time.Second}, {"", errors.New("another"), 2 * time.Second},
+			{"", errors.New("one more"), 4 * time.Second},
 			{"b:1", nil, time.Second}, {"b:1", nil, 2 * time.Second},
 		}
 		ctx, cancel := context.WithCancel(t.Context())

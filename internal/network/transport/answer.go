@@ -73,7 +73,8 @@ func (a *answerer) answer(q wire.Question) {
 	a.mu.Unlock()
 	if busy {
 		cancel()
-		a.send(wire.AppendAnswer(nil, wire.Answer{Number: q.Number, Verdict: wire.Busy, Body: fmt.Appendf(nil, "%d questions are being answered already", maxAnswering)}))
+		text := fmt.Appendf(nil, "%d questions are being answered already", maxAnswering)
+		a.send(wire.AppendAnswer(nil, wire.Answer{Number: q.Number, Verdict: wire.Busy, Body: text}))
 		return
 	}
 	a.wg.Go(func() {
@@ -87,7 +88,8 @@ func (a *answerer) answer(q wire.Question) {
 		}
 		answer.Number = q.Number
 		if len(answer.Body) > wire.MaxQuestion {
-			answer.Verdict, answer.Body = wire.Failed, fmt.Appendf(nil, "the answer has %d bytes, more than %d", len(answer.Body), wire.MaxQuestion)
+			answer.Verdict = wire.Failed
+			answer.Body = fmt.Appendf(nil, "the answer has %d bytes, more than %d", len(answer.Body), wire.MaxQuestion)
 		}
 		a.send(wire.AppendAnswer(nil, answer))
 	})

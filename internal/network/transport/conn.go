@@ -15,7 +15,7 @@ type conn struct {
 	t       *Transport
 	inbound bool
 	nth     int                     // of an accepted connection: how many were open, including this one
-	from    cluster.NodeID          // the peer that opened this connection for messages or questions; 0: any other connection; guarded by t.mu
+	from    cluster.NodeID          // the peer that opened it for messages or questions, or 0; guarded by t.mu
 	traffic atomic.Pointer[traffic] // nil: the other side is not a peer
 	writing sync.Mutex              // held by writeFrame
 }

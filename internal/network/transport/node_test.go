@@ -36,7 +36,8 @@ type node struct {
 }
 
 func (n *node) Hello() wire.Hello {
-	return wire.Hello{Protocol: wire.MinProtocol, MaxProtocol: n.maxProtocol, Cluster: "c", Self: wire.Identity{NodeID: n.id, Name: n.id.String()}}
+	return wire.Hello{Protocol: wire.MinProtocol, MaxProtocol: n.maxProtocol, Cluster: "c",
+		Self: wire.Identity{NodeID: n.id, Name: n.id.String()}}
 }
 
 func (n *node) Check(peer wire.Hello, inbound bool) *wire.Refusal {

@@ -53,7 +53,8 @@ func TestDiallingStrangers(t *testing.T) {
 		{banner("hi"), `"hi"`, true},
 		{banner(""), "hung up without a greeting", false},
 		{serveEach(t, func(c net.Conn) { io.Copy(io.Discard, c); c.Close() }), "no greeting within 2s", false},
-		{serveEach(t, func(c net.Conn) { c.Read(make([]byte, 1)); c.(*net.TCPConn).SetLinger(0); c.Close() }), "hung up without a greeting", false},
+		{serveEach(t, func(c net.Conn) { c.Read(make([]byte, 1)); c.(*net.TCPConn).SetLinger(0); c.Close() }),
+			"hung up without a greeting", false},
 	} {
 		asked.Go(func() {
 			tr := patient
@@ -61,7 +62,8 @@ func TestDiallingStrangers(t *testing.T) {
 				tr = hasty
 			}
 			_, _, err := tr.Call(t.Context(), tc.addr, 0, wire.Request{Probe: &wire.Probe{}})
-			if err == nil || !strings.Contains(err.Error(), tc.want) || errors.Is(err, ErrNotMuster) != tc.foreign || !strings.Contains(err.Error(), tc.addr) {
+			if err == nil || !strings.Contains(err.Error(), tc.want) || errors.Is(err, ErrNotMuster) != tc.foreign ||
+				!strings.Contains(err.Error(), tc.addr) {
 				t.Errorf("want %q, got %v", tc.want, err)
 			}
 		})

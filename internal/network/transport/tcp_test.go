@@ -96,7 +96,8 @@ func TestTrafficIsCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	came := make(chan struct{}, 1)
-	b := &node{id: 2, messages: func(wire.Hello, *wire.Batch) { came <- struct{}{} }, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
+	messages := func(wire.Hello, *wire.Batch) { came <- struct{}{} }
+	b := &node{id: 2, messages: messages, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
 		return wire.Response{Probe: &wire.ProbeReply{}}
 	}}
 	tb := New(Config{Network: TCP{}, Listener: lb, Handler: b})

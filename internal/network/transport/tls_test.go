@@ -108,37 +108,53 @@ func TestTLSTrouble(t *testing.T) {
 		words              string           // at one side
 	}{
 		{"both are well", good("a"), good("b"), "", "", ""},
-		{"the dialler's has expired", files(ours, ours.Issue("a", -2*hour, -hour)), good("b"), wire.RefusedTLSExpired, wire.RefusedTLSExpired, "this node's own certificate"},
-		{"the acceptor's has expired", good("a"), files(ours, ours.Issue("b", -2*hour, -hour)), wire.RefusedTLSExpired, wire.RefusedTLSExpired, "CN=b"},
-		{"the dialler's is not valid yet", files(ours, ours.Issue("a", hour, 2*hour)), good("b"), wire.RefusedTLSNotYet, wire.RefusedTLSNotYet, "clock"},
-		{"the acceptor's is not valid yet", good("a"), files(ours, ours.Issue("b", hour, 2*hour)), wire.RefusedTLSNotYet, wire.RefusedTLSNotYet, "clock"},
-		{"the dialler's is of a foreign authority", files(ours, foreign.Issue("a", -hour, hour)), good("b"), wire.RefusedTLSAuthority, wire.RefusedTLSAuthority, "CN=foreign"},
-		{"the acceptor's is of a foreign authority", good("a"), files(ours, foreign.Issue("b", -hour, hour)), wire.RefusedTLSAuthority, wire.RefusedTLSCertificate, "CN=foreign"},
-		{"the dialler's is for servers alone", files(ours, ours.Issue("a", -hour, hour, x509.ExtKeyUsageServerAuth)), good("b"), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "usage"},
-		{"the acceptor's is for clients alone", good("a"), files(ours, ours.Issue("b", -hour, hour, x509.ExtKeyUsageClientAuth)), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "usage"},
+		{"the dialler's has expired", files(ours, ours.Issue("a", -2*hour, -hour)), good("b"),
+			wire.RefusedTLSExpired, wire.RefusedTLSExpired, "this node's own certificate"},
+		{"the acceptor's has expired", good("a"), files(ours, ours.Issue("b", -2*hour, -hour)),
+			wire.RefusedTLSExpired, wire.RefusedTLSExpired, "CN=b"},
+		{"the dialler's is not valid yet", files(ours, ours.Issue("a", hour, 2*hour)), good("b"),
+			wire.RefusedTLSNotYet, wire.RefusedTLSNotYet, "clock"},
+		{"the acceptor's is not valid yet", good("a"), files(ours, ours.Issue("b", hour, 2*hour)),
+			wire.RefusedTLSNotYet, wire.RefusedTLSNotYet, "clock"},
+		{"the dialler's is of a foreign authority", files(ours, foreign.Issue("a", -hour, hour)),
+			good("b"), wire.RefusedTLSAuthority, wire.RefusedTLSAuthority, "CN=foreign"},
+		{"the acceptor's is of a foreign authority", good("a"), files(ours, foreign.Issue("b", -hour, hour)),
+			wire.RefusedTLSAuthority, wire.RefusedTLSCertificate, "CN=foreign"},
+		{"the dialler's is for servers alone", files(ours, ours.Issue("a", -hour, hour, x509.ExtKeyUsageServerAuth)),
+			good("b"), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "usage"},
+		{"the acceptor's is for clients alone", good("a"), files(ours, ours.Issue("b", -hour, hour, x509.ExtKeyUsageClientAuth)),
+			wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "usage"},
 		{"both have one for each side", two("a"), two("b"), "", "", ""},
-		{"the dialler's for that has expired", stale, good("b"), wire.RefusedTLSExpired, wire.RefusedTLSExpired, "own certificate, " + old.Cert},
+		{"the dialler's for that has expired", stale, good("b"), wire.RefusedTLSExpired,
+			wire.RefusedTLSExpired, "own certificate, " + old.Cert},
 		{"the acceptor's for that is gone", good("a"), lost, "", "", ""},
 		{"the acceptor's for that has expired", good("a"), stale, "", "", ""},
 		{"the system trusts both", public("a", ours), public("b", ours), "", "", ""},
 		{"the acceptor asks for nothing, the dialler has an authority", good("a"), public("b", foreign), "", "", ""},
-		{"the dialler's system doesn't trust it", public("a", foreign), public("b", ours), wire.RefusedTLSAuthority, wire.RefusedTLSCertificate, "CN=ours"},
+		{"the dialler's system doesn't trust it", public("a", foreign), public("b", ours),
+			wire.RefusedTLSAuthority, wire.RefusedTLSCertificate, "CN=ours"},
 		{"the acceptor has an authority", public("a", ours), good("b"), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "usage"},
-		{"the system trusts one that is revoked", revoking(public("a", ours)), files(ours, badB), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "was revoked"},
+		{"the system trusts one that is revoked", revoking(public("a", ours)), files(ours, badB),
+			wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "was revoked"},
 		{"the dialler speaks plain text", plain, good("b"), wire.RefusedTLSExpected, wire.RefusedTLSExpected, "plain text"},
 		{"the acceptor speaks plain text", good("a"), plain, wire.RefusedTLSExpected, wire.RefusedTLSExpected, "plain text"},
 		{"both have made their own", own(), own(), "", "", ""},
 		{"the dialler has made its own", own(), good("b"), wire.RefusedTLSAuthority, wire.RefusedTLSAuthority, "O=muster"},
 		{"the acceptor has made its own", good("a"), own(), wire.RefusedTLSAuthority, wire.RefusedTLSCertificate, "O=muster"},
-		{"the dialler has made its own, the acceptor speaks plain text", own(), plain, wire.RefusedTLSExpected, wire.RefusedTLSExpected, "plain text"},
+		{"the dialler has made its own, the acceptor speaks plain text", own(), plain, wire.RefusedTLSExpected,
+			wire.RefusedTLSExpected, "plain text"},
 		{"others are revoked", revoking(good("a")), revoking(good("b")), "", "", ""},
-		{"the dialler's is revoked", files(ours, bad), revoking(good("b")), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "CN=bad, serial number"},
-		{"the acceptor's is revoked", revoking(good("a")), files(ours, bad), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "was revoked"},
+		{"the dialler's is revoked", files(ours, bad), revoking(good("b")), wire.RefusedTLSCertificate,
+			wire.RefusedTLSCertificate, "CN=bad, serial number"},
+		{"the acceptor's is revoked", revoking(good("a")), files(ours, bad), wire.RefusedTLSCertificate,
+			wire.RefusedTLSCertificate, "was revoked"},
 		{"the acceptor has no list", good("a"), none, "any", wire.RefusedTLSFiles, "crlx"},
 		{"the dialler has no list", none, good("b"), wire.RefusedTLSFiles, "", "crlx"},
 		{"both may come by their names", only(good("a"), []string{"b"}, nil), only(good("b"), nil, []string{"c", "a"}), "", "", ""},
-		{"the dialler's is for another name", good("a"), only(good("b"), []string{"b"}, nil), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "is not allowed"},
-		{"the acceptor's is for another host", only(good("a"), nil, []string{"a"}), good("b"), wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "none of the allowed names"},
+		{"the dialler's is for another name", good("a"), only(good("b"), []string{"b"}, nil),
+			wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "is not allowed"},
+		{"the acceptor's is for another host", only(good("a"), nil, []string{"a"}), good("b"),
+			wire.RefusedTLSCertificate, wire.RefusedTLSCertificate, "none of the allowed names"},
 		{"the acceptor's key is gone", good("a"), missing, "any", wire.RefusedTLSFiles, "missing-"},
 	} {
 		for _, kind := range []string{"memory", "TCP"} {
@@ -185,7 +201,8 @@ func TestTLSTrouble(t *testing.T) {
 				}
 				said := err.Error()
 				var r *wire.Refusal
-				if c.atDialler != "any" && (!errors.As(err, &r) || r.Code != c.atDialler || !near.find(func(x TLSFailure) bool { return !x.Inbound && x.Refusal.Code == c.atDialler })) {
+				if c.atDialler != "any" && (!errors.As(err, &r) || r.Code != c.atDialler ||
+					!near.find(func(x TLSFailure) bool { return !x.Inbound && x.Refusal.Code == c.atDialler })) {
 					t.Errorf("the dialler says %v, want %s", err, c.atDialler)
 				}
 				if c.atOther != "" && !far.find(func(x TLSFailure) bool {
@@ -229,9 +246,10 @@ func TestTLSOfTheSystemIsForTheHost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		acceptor := New(Config{Network: m.Node(host), Listener: l, Handler: &node{id: 2, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
-			return wire.Response{Probe: &wire.ProbeReply{}}
-		}}})
+		acceptor := New(Config{Network: m.Node(host), Listener: l,
+			Handler: &node{id: 2, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
+				return wire.Response{Probe: &wire.ProbeReply{}}
+			}}})
 		acceptor.Start()
 		dialler := New(Config{Network: Secure(m.Node("a"), f), Handler: &node{id: 1}})
 		_, _, err = dialler.Call(t.Context(), host+":1", 0, wire.Request{Probe: &wire.Probe{}})
@@ -312,7 +330,8 @@ func TestTurnedAwayBeforeTheGreeting(t *testing.T) {
 		tr := New(Config{Network: c, Handler: &node{id: 1}})
 		_, _, err := tr.Call(t.Context(), "b:1", 0, wire.Request{Probe: &wire.Probe{}})
 		r, ok := errors.AsType[*wire.Refusal](err)
-		if err == nil || ok != refused || refused && r.Code != wire.RefusedTLSExpected || !refused && !strings.Contains(err.Error(), "hung up") {
+		if err == nil || ok != refused || refused && r.Code != wire.RefusedTLSExpected || !refused &&
+			!strings.Contains(err.Error(), "hung up") {
 			t.Errorf("refused %v: %v", refused, err)
 		}
 		_ = tr.Close()

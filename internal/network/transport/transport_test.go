@@ -353,7 +353,8 @@ func TestCallThatIsNotAnswered(t *testing.T) {
 
 		m.Partition([]string{"a"})
 		begun := time.Now()
-		if _, _, err := ta.Call(t.Context(), "b:1", 2, wire.Request{}); err == nil || !strings.Contains(err.Error(), "b:1: no answer within 2s") || time.Since(begun) != 2*time.Second {
+		if _, _, err := ta.Call(t.Context(), "b:1", 2, wire.Request{}); err == nil ||
+			!strings.Contains(err.Error(), "b:1: no answer within 2s") || time.Since(begun) != 2*time.Second {
 			t.Errorf("got %v after %s", err, time.Since(begun))
 		}
 		m.Heal()

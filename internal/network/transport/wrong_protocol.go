@@ -53,7 +53,8 @@ func (f *firstBytes) explain(err error) error {
 
 // isHangUp reports whether the other side has closed the connection.
 func isHangUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) ||
+		errors.Is(err, syscall.EPIPE)
 }
 
 // nobodyListens reports whether an attempt to connect failed because no process listens at
@@ -88,7 +89,8 @@ func (f *firstBytes) answer(c net.Conn) {
 	_ = c.SetDeadline(time.Now().Add(500 * time.Millisecond))
 	switch f.protocol() {
 	case "HTTP":
-		fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(text), text)
+		fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
+			len(text), text)
 	case "TLS":
 		// This is not valid in TLS, so the other side can tell that this node uses plain text.
 		_ = wire.WriteOpening(c, wire.Hello{}, &wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "this node speaks plain text"})

@@ -78,7 +78,8 @@ func FuzzReadCommands(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if err := ReadCommands(again, func(id RequestID, _ []byte) { idsAgain = append(idsAgain, id) }); err != nil || !reflect.DeepEqual(ids, idsAgain) {
+		collect := func(id RequestID, _ []byte) { idsAgain = append(idsAgain, id) }
+		if err := ReadCommands(again, collect); err != nil || !reflect.DeepEqual(ids, idsAgain) {
 			t.Fatalf("%v: %v, again %v", err, ids, idsAgain)
 		}
 	})

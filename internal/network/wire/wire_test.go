@@ -29,7 +29,8 @@ func sampleBatch() *Batch {
 			Entries: []*raftpb.Entry{{Term: new(uint64(3)), Index: new(uint64(5)), Data: []byte("x")}},
 		}},
 		Forwards: []Forward{{Term: 7, First: RequestID{Origin: 2, Seq: 9}, Cmds: [][]byte{[]byte("ab"), {}}}},
-		Rejects:  []ForwardReject{{First: RequestID{Origin: 3, Seq: 11}, Count: 2, Overloaded: true}, {First: RequestID{Origin: 3, Seq: 13}, Count: 1}},
+		Rejects: []ForwardReject{{First: RequestID{Origin: 3, Seq: 11}, Count: 2, Overloaded: true},
+			{First: RequestID{Origin: 3, Seq: 13}, Count: 1}},
 	}
 }
 
@@ -43,7 +44,8 @@ func mustBatch(t testing.TB, b *Batch) []byte {
 }
 
 func equalBatch(a, b *Batch) bool {
-	if len(a.Raft) != len(b.Raft) || !reflect.DeepEqual(a.Forwards, b.Forwards) || !reflect.DeepEqual(a.Rejects, b.Rejects) || !reflect.DeepEqual(a.Stall, b.Stall) {
+	if len(a.Raft) != len(b.Raft) || !reflect.DeepEqual(a.Forwards, b.Forwards) ||
+		!reflect.DeepEqual(a.Rejects, b.Rejects) || !reflect.DeepEqual(a.Stall, b.Stall) {
 		return false
 	}
 	for i := range a.Raft {
@@ -63,9 +65,11 @@ func TestGolden(t *testing.T) {
 		"02 1d 0700000000000000 0200000000000000 0900000000000000 02 02 6162 00"+
 		"03 19 0300000000000000 0b00000000000000 0200000000000000 01"+
 		"03 19 0300000000000000 0d00000000000000 0100000000000000 00")
-	golden(t, "a report of a stalled disk", mustBatch(t, &Batch{Stall: &Stall{Log: 1200, Apply: 3}}), "04 10 b004000000000000 0300000000000000")
+	golden(t, "a report of a stalled disk", mustBatch(t, &Batch{Stall: &Stall{Log: 1200, Apply: 3}}),
+		"04 10 b004000000000000 0300000000000000")
 	c := Change{Request: "r", Steps: []Step{{Op: OpPromote, Member: cluster.Member{ID: 5}}}}
-	if got, want := string(EncodeUpdate(c)), "\x02"+`{"request":"r","steps":[{"op":"promote","member":{"id":"0000000000000005","incarnation":"","name":"","peer_addr":"","role":""}}]}`; got != want {
+	if got, want := string(EncodeUpdate(c)), "\x02"+`{"request":"r","steps":[{"op":"promote",`+
+		`"member":{"id":"0000000000000005","incarnation":"","name":"","peer_addr":"","role":""}}]}`; got != want {
 		t.Errorf("a change is now\n%s\nit was\n%s", got, want)
 	}
 }
@@ -209,7 +213,8 @@ func TestJSONFrames(t *testing.T) {
 }
 
 func TestOpening(t *testing.T) {
-	hello := Hello{Protocol: MinProtocol, Cluster: "c", ClusterID: cluster.ClusterID{1}, Self: founder(1), Epoch: 3, Boots: []string{"c", "b"}, Stage: InCluster, Seeds: []string{"a:1"}}
+	hello := Hello{Protocol: MinProtocol, Cluster: "c", ClusterID: cluster.ClusterID{1}, Self: founder(1),
+		Epoch: 3, Boots: []string{"c", "b"}, Stage: InCluster, Seeds: []string{"a:1"}}
 	var b bytes.Buffer
 	if err := WriteOpening(&b, hello, nil); err != nil {
 		t.Fatal(err)
@@ -259,7 +264,8 @@ func founder(b byte) Identity {
 }
 
 func sampleGenesis() Genesis {
-	return Genesis{Protocol: GenesisProtocol, Cluster: "c", Founders: []Identity{founder(1), founder(2)}, Seeds: []string{"a:1", "b:1"}, Nonce: make([]byte, 16)}
+	return Genesis{Protocol: GenesisProtocol, Cluster: "c", Founders: []Identity{founder(1), founder(2)},
+		Seeds: []string{"a:1", "b:1"}, Nonce: make([]byte, 16)}
 }
 
 func TestGenesis(t *testing.T) {
@@ -276,7 +282,8 @@ func TestGenesis(t *testing.T) {
 	}
 	golden(t, "a cluster ID", new(GenesisID(enc))[:], "1671dda7519d47ed9153118a33c2177f")
 	m := g.Membership(GenesisID(enc))
-	if v := m.Voters(); len(v) != 2 || m.Cluster != "c" || m.ID != GenesisID(enc) || !g.Has(founder(2).Incarnation) || g.Has(founder(3).Incarnation) {
+	if v := m.Voters(); len(v) != 2 || m.Cluster != "c" || m.ID != GenesisID(enc) ||
+		!g.Has(founder(2).Incarnation) || g.Has(founder(3).Incarnation) {
 		t.Fatalf("membership %+v", m)
 	}
 	other := sampleGenesis()

@@ -19,7 +19,9 @@ type certificates struct {
 }
 
 func (f *certificates) register(flags *pflag.FlagSet) {
-	flags.StringVar(&f.ca, "cacert", "", "file with the certificate (PEM) of the authority that signed the member's certificate (default: the system's authorities; env MUSTER_CACERT)")
+	flags.StringVar(&f.ca, "cacert", "",
+		"file with the certificate (PEM) of the authority that signed the member's certificate "+
+			"(default: the system's authorities; env MUSTER_CACERT)")
 	flags.StringVar(&f.cert, "cert", "", "file with a client certificate (PEM), if the member requires one (env MUSTER_CERT)")
 	flags.StringVar(&f.key, "key", "", "file with the private key (PEM) of --cert (env MUSTER_KEY)")
 	flags.BoolVar(&f.insecure, "insecure-skip-tls-verify", false, "accept any certificate of the member; allows man-in-the-middle attacks")

@@ -83,7 +83,8 @@ func loadEnvironment(flags *pflag.FlagSet, env map[string]string) (warnings []st
 			// Unknown variables are not errors: Kubernetes sets MUSTER_PORT and others
 			// if there is a service named muster.
 			if similar := Closest(name, known); similar != "" {
-				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?", variable, Variable(similar)))
+				warnings = append(warnings, fmt.Sprintf("environment variable %s is unknown and was ignored; did you mean %s?",
+					variable, Variable(similar)))
 			}
 		}
 	}

@@ -50,8 +50,10 @@ func TestFlagOverEnvironmentOverFileOverDefault(t *testing.T) {
 	if err != nil || len(warnings) != 0 {
 		t.Fatalf("%v, %v", err, warnings)
 	}
-	if f.Node.Name != "flag" || f.Node.Zone != "env" || f.Listen != "file:1" || f.Node.PeerListen != "127.0.0.1:2380" || f.Node.Cluster != "file" ||
-		!slices.Equal(f.Node.Seeds, []string{"e:1", "f:2"}) || f.Node.HeartbeatInterval != 200*time.Millisecond || f.Node.ElectionTimeout != 3*time.Second || !f.Node.Single {
+	if f.Node.Name != "flag" || f.Node.Zone != "env" || f.Listen != "file:1" || f.Node.PeerListen != "127.0.0.1:2380" ||
+		f.Node.Cluster != "file" ||
+		!slices.Equal(f.Node.Seeds, []string{"e:1", "f:2"}) || f.Node.HeartbeatInterval != 200*time.Millisecond ||
+		f.Node.ElectionTimeout != 3*time.Second || !f.Node.Single {
 		t.Errorf("%+v", f)
 	}
 	f, _, err = load(t, nil, "seeds:\n  - a:1\n  - b:2\n")
@@ -96,7 +98,8 @@ func TestEnvironmentFaultsAreNamed(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), `MUSTER_SINGLE="perhaps"`) {
 		t.Errorf("%v", err)
 	}
-	_, warnings, err := load(t, []string{"MUSTER_PEER_LISTN=x", "MUSTER_PORT_2379_TCP=tcp://1.2.3.4", "MUSTER_PORT=x", "MUSTER_ENDPOINT=a:1"}, "")
+	_, warnings, err := load(t, []string{"MUSTER_PEER_LISTN=x", "MUSTER_PORT_2379_TCP=tcp://1.2.3.4",
+		"MUSTER_PORT=x", "MUSTER_ENDPOINT=a:1"}, "")
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "did you mean MUSTER_PEER_LISTEN?") {
 		t.Errorf("%v, %q", err, warnings)
 	}

@@ -48,7 +48,8 @@ func FuzzEnvironment(f *testing.F) {
 		switch {
 		case strings.HasPrefix(name, "MUSTER_") && err != nil && !strings.Contains(err.Error(), name):
 			t.Fatalf("%s=%q: %v", name, value, err)
-		case !strings.HasPrefix(name, "MUSTER_") && (err != nil || cfg.Node.Name != defaults.Node.Name || cfg.Node.Single != defaults.Node.Single || len(cfg.Node.Seeds) != 0):
+		case !strings.HasPrefix(name, "MUSTER_") &&
+			(err != nil || cfg.Node.Name != defaults.Node.Name || cfg.Node.Single != defaults.Node.Single || len(cfg.Node.Seeds) != 0):
 			t.Fatalf("%s=%q: %+v, %v", name, value, cfg, err)
 		}
 	})

@@ -55,7 +55,8 @@ func TestEtcdSettings(t *testing.T) {
 	const (
 		image    = "MUSTER_CONTAINER=true "
 		open     = image + "ALLOW_NONE_AUTHENTICATION=YES "
-		defaults = "ETCD_DATA_DIR=/bitnami/etcd/data ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 ETCD_ADVERTISE_CLIENT_URLS=http://127.0.0.1:2379"
+		defaults = "ETCD_DATA_DIR=/bitnami/etcd/data ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 " +
+			"ETCD_ADVERTISE_CLIENT_URLS=http://127.0.0.1:2379"
 	)
 	for _, tt := range []struct{ env, volume, want, password, err string }{
 		{env: image + "ETCD_CERT_FILE=c", want: image + "ETCD_CERT_FILE=c"},
@@ -63,7 +64,8 @@ func TestEtcdSettings(t *testing.T) {
 		{env: open + "ETCD_ROOT_PASSWORD=p", want: open + defaults, password: "p"},
 		{env: image + "ETCD_ROOT_PASSWORD_FILE=secret", want: image + defaults, password: "a b"},
 		{env: open + "ETCD_LISTEN_CLIENT_URLS=u", volume: home, want: open + "ETCD_LISTEN_CLIENT_URLS=u"},
-		{env: image + "ETCD_CFG_CLIENT_CERT_FILE=c ETCD_CFG_CLIENT_CERT_AUTH=true", want: image + "ETCD_CERT_FILE=c ETCD_CLIENT_CERT_AUTH=true"},
+		{env: image + "ETCD_CFG_CLIENT_CERT_FILE=c ETCD_CFG_CLIENT_CERT_AUTH=true",
+			want: image + "ETCD_CERT_FILE=c ETCD_CLIENT_CERT_AUTH=true"},
 		{env: image + "ETCD_CFG_PEER_ALLOWED_CN=a", want: image + "ETCD_PEER_CERT_ALLOWED_CN=a"},
 		{env: image + "ETCD_CFG_CA_FILE=c", err: "not a setting"},
 		{env: open + "ETCD_ROOT_PASSWORD_FILE=missing", err: "missing"},

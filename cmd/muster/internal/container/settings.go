@@ -144,11 +144,13 @@ func (s *Settings) renameCfg() error {
 // something to the data that muster does not do.
 func (s *Settings) checkBitnami() error {
 	if s.RootPassword == "" && !isYes(s.Env[allowNone]) {
-		return fmt.Errorf("%s is empty or not set: set it, or set %s=yes to let clients connect without a password", rootPassword, allowNone)
+		return fmt.Errorf("%s is empty or not set: set it, or set %s=yes to let clients connect without a password",
+			rootPassword, allowNone)
 	}
 	for _, variable := range []string{"ETCD_START_FROM_SNAPSHOT", "ETCD_DISASTER_RECOVERY"} {
 		if isYes(s.take(variable)) {
-			return fmt.Errorf("%s is not supported: unset it, and restore snapshots with `muster restore FILE --data-dir %s`", variable, bitnamiData)
+			return fmt.Errorf("%s is not supported: unset it, and restore snapshots with `muster restore FILE --data-dir %s`",
+				variable, bitnamiData)
 		}
 	}
 	return nil

@@ -67,7 +67,8 @@ func extendAddrs(ports *loopback.Ports, old []addrs, n int) ([]addrs, error) {
 	for _, a := range old {
 		for _, addr := range []string{a.Client, a.Peer} {
 			if ports.Reserve(addr) != nil {
-				return nil, fmt.Errorf("%s needs %s, which is in use: end the other demo if it still runs, or choose another directory with --data-dir", a.Name, addr)
+				return nil, fmt.Errorf("%s needs %s, which is in use: end the other demo if it still runs, "+
+					"or choose another directory with --data-dir", a.Name, addr)
 			}
 		}
 	}

@@ -18,7 +18,8 @@ import (
 
 func TestSummary(t *testing.T) {
 	leader := cluster.Member{ID: 1, Name: "n1"}
-	st := &cluster.Status{ClusterID: cluster.ClusterID{1}, Term: 2, Applied: 8, Leader: 1, Members: []cluster.MemberStatus{{Member: leader}}}
+	st := &cluster.Status{ClusterID: cluster.ClusterID{1}, Term: 2, Applied: 8, Leader: 1,
+		Members: []cluster.MemberStatus{{Member: leader}}}
 	v := make(view, 3)
 	v[0].name, v[0].state, v[0].status = "n1", "leader", st
 	v[1].name, v[1].state = "n2", "killed"
@@ -98,7 +99,8 @@ func TestDemoRemembersItsMembers(t *testing.T) {
 	if err != nil || len(c.members) != 3 {
 		t.Fatalf("%v", err)
 	}
-	if _, err := openCluster(dir, 3); err == nil || !strings.Contains(err.Error(), "in use") || !strings.Contains(err.Error(), c.members[0].Client) {
+	if _, err := openCluster(dir, 3); err == nil || !strings.Contains(err.Error(), "in use") ||
+		!strings.Contains(err.Error(), c.members[0].Client) {
 		t.Errorf("opened twice at once: %v", err)
 	}
 	c.close()
@@ -154,7 +156,8 @@ func TestDemoRefusesADirectoryWithOtherFiles(t *testing.T) {
 func TestDemoCommands(t *testing.T) {
 	c := &demoCluster{members: []*member{{addrs: addrs{Name: "n1"}, state: "stopped"}}}
 	for line, want := range map[string]string{
-		"dance n1": "unknown command", "stop": "unknown command", "stop n9": `no member "n9"`, "stop n1": "n1 is not running", "kill n1": "n1 is not running",
+		"dance n1": "unknown command", "stop": "unknown command", "stop n9": `no member "n9"`,
+		"stop n1": "n1 is not running", "kill n1": "n1 is not running",
 	} {
 		if got := c.command(t.Context(), line); !strings.Contains(got, want) {
 			t.Errorf("%q: %s, want %q", line, got, want)

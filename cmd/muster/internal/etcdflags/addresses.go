@@ -136,7 +136,8 @@ func (t *translator) peers() {
 	var addrs []string
 	for _, u := range listen {
 		if u.Scheme != listen[0].Scheme {
-			t.errorf("--listen-peer-urls %s: members use TLS for all connections or for none: use only http or only https", t.given["listen-peer-urls"])
+			t.errorf("--listen-peer-urls %s: members use TLS for all connections or for none: use only http or only https",
+				t.given["listen-peer-urls"])
 			return
 		}
 		addrs = append(addrs, u.Host)
@@ -273,9 +274,11 @@ func (t *translator) peerSecurity() {
 		t.ignore("with --peer-auto-tls, members don't verify each other's certificates", peerFiles...)
 		return
 	case cert == "" || key == "":
-		t.errorf("--listen-peer-urls has https: set --peer-cert-file, --peer-key-file and --peer-trusted-ca-file; or set --peer-auto-tls, which encrypts but doesn't verify who connects")
+		t.errorf("--listen-peer-urls has https: set --peer-cert-file, --peer-key-file and --peer-trusted-ca-file; " +
+			"or set --peer-auto-tls, which encrypts but doesn't verify who connects")
 	case ca == "" && t.isTrue("peer-client-cert-auth"):
-		t.errorf("--peer-client-cert-auth requires --peer-trusted-ca-file with the certificate of an authority that signs only certificates of this cluster's members")
+		t.errorf("--peer-client-cert-auth requires --peer-trusted-ca-file with the certificate of an authority that " +
+			"signs only certificates of this cluster's members")
 	case ca == "":
 		t.set("peer-tls-system-roots", "true") // as in etcd
 	}

@@ -30,8 +30,9 @@ var (
 // ErrNobodyToJoin means that a node must join an existing cluster but knows no other
 // member's address. Founding a cluster instead would be unsafe: a node that lost its disk
 // would create a second, empty cluster.
-var ErrNobodyToJoin = errors.New("--initial-cluster-state is existing, but --initial-cluster lists only this member, so there is nobody to join: " +
-	"add a member of the cluster to --initial-cluster, or leave out --initial-cluster-state to found a cluster of one")
+var ErrNobodyToJoin = errors.New("--initial-cluster-state is existing, but --initial-cluster lists only this member, " +
+	"so there is nobody to join: add a member of the cluster to --initial-cluster, " +
+	"or leave out --initial-cluster-state to found a cluster of one")
 
 // Result holds the warnings that [Parse] has for the user.
 type Result struct {
@@ -214,7 +215,8 @@ func (t *translator) identity() {
 	t.set("data-dir", dir)
 	t.set("cluster", t.valueOr("initial-cluster-token", "etcd-cluster"))
 	if _, err := os.Stat(filepath.Join(dir, "member", "wal")); err == nil {
-		t.errorf("--data-dir %s holds etcd's data, which muster can't use: choose an empty directory, and import the keys from a snapshot or with `etcdctl make-mirror`", dir)
+		t.errorf("--data-dir %s holds etcd's data, which muster can't use: choose an empty directory, "+
+			"and import the keys from a snapshot or with `etcdctl make-mirror`", dir)
 	}
 }
 

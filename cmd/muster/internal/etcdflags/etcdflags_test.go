@@ -42,8 +42,10 @@ func TestEtcdsDefaultsAreAClusterOfOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !cfg.Node.Single || cfg.Node.JoinOnly || len(cfg.Node.Seeds) > 0 || cfg.Node.Name != "default" || cfg.Node.DataDir != "default.etcd" || cfg.Node.Cluster != "etcd-cluster" ||
-		cfg.Listen != "http://localhost:2379" || cfg.Node.PeerListen != "localhost:2380" || cfg.Node.PeerAdvertise != "localhost:2380" || len(r.Ignored)+len(r.Notes) > 0 {
+	if !cfg.Node.Single || cfg.Node.JoinOnly || len(cfg.Node.Seeds) > 0 || cfg.Node.Name != "default" ||
+		cfg.Node.DataDir != "default.etcd" || cfg.Node.Cluster != "etcd-cluster" ||
+		cfg.Listen != "http://localhost:2379" || cfg.Node.PeerListen != "localhost:2380" ||
+		cfg.Node.PeerAdvertise != "localhost:2380" || len(r.Ignored)+len(r.Notes) > 0 {
 		t.Errorf("%+v, %+v", cfg, r)
 	}
 }
@@ -58,12 +60,15 @@ func TestInitialClusterIsTheSeeds(t *testing.T) {
 		single, nobody bool
 		seeds          string
 	}{
-		"alone":                       {one, true, false, ""},
-		"alone in the list":           {append(slices.Clip(one), "--initial-cluster=a=http://h1:2380"), true, false, ""},
-		"commas too many":             {append(slices.Clip(one), "--initial-cluster=,a=http://h1:2380,,b=http://h2:2380,"), false, false, "h1:2380,h2:2380"},
-		"three":                       {three, false, false, "h1:2380,h2:2380,h3:2380"},
-		"three, said to be new":       {append(slices.Clip(three), "--initial-cluster-state", "new"), false, false, "h1:2380,h2:2380,h3:2380"},
-		"three, said to exist":        {append(slices.Clip(three), "--initial-cluster-state", "existing"), false, false, "h1:2380,h2:2380,h3:2380"},
+		"alone":             {one, true, false, ""},
+		"alone in the list": {append(slices.Clip(one), "--initial-cluster=a=http://h1:2380"), true, false, ""},
+		"commas too many": {append(slices.Clip(one), "--initial-cluster=,a=http://h1:2380,,b=http://h2:2380,"),
+			false, false, "h1:2380,h2:2380"},
+		"three": {three, false, false, "h1:2380,h2:2380,h3:2380"},
+		"three, said to be new": {append(slices.Clip(three), "--initial-cluster-state", "new"),
+			false, false, "h1:2380,h2:2380,h3:2380"},
+		"three, said to exist": {append(slices.Clip(three), "--initial-cluster-state", "existing"),
+			false, false, "h1:2380,h2:2380,h3:2380"},
 		"itself alone, said to exist": {append(slices.Clip(one), "--initial-cluster-state", "existing"), false, true, ""},
 	} {
 		r, cfg, err := parse(t, nil, tt.args...)
@@ -71,7 +76,8 @@ func TestInitialClusterIsTheSeeds(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if cfg.Node.Single != tt.single || cfg.Node.JoinOnly || r.JoinsNobody != tt.nobody || strings.Join(cfg.Node.Seeds, ",") != tt.seeds || cfg.Node.PeerListen != "0.0.0.0:2380" || cfg.Node.PeerAdvertise != "h1:2380" {
+		if cfg.Node.Single != tt.single || cfg.Node.JoinOnly || r.JoinsNobody != tt.nobody ||
+			strings.Join(cfg.Node.Seeds, ",") != tt.seeds || cfg.Node.PeerListen != "0.0.0.0:2380" || cfg.Node.PeerAdvertise != "h1:2380" {
 			t.Errorf("%s: %+v", name, cfg)
 		}
 	}
@@ -85,12 +91,19 @@ func TestSeveralPeerURLs(t *testing.T) {
 		listen, own string // own without an asterisk; with one: of some address of this machine
 		seeds, note string
 	}{
-		"two are listened on":        {[]string{"--listen-peer-urls=http://10.0.0.1:1,http://127.0.0.1:2"}, "10.0.0.1:1,127.0.0.1:2", "10.0.0.1:1", "", ""},
-		"two are advertised":         {[]string{"--initial-advertise-peer-urls=http://h1:1,http://h2:1"}, "localhost:2380", "h1:1", "", "is advertised to the other members"},
-		"the second is listed":       {[]string{"--initial-advertise-peer-urls=http://h1:1,http://h2:1", "--initial-cluster=b=http://h3:1,default=http://h2:1,default=http://h1:1"}, "localhost:2380", "h2:1", "h3:1,h2:1", "is advertised to the other members"},
-		"the list alone says it":     {[]string{"--listen-peer-urls=http://0.0.0.0:2380", "--initial-cluster=default=http://localhost:2380"}, "0.0.0.0:2380", "localhost:2380", "", ""},
-		"the loopback interface's":   {[]string{"--initial-cluster=default=http://127.0.0.1:2380", "--initial-advertise-peer-urls=http://LOCALHOST:2380"}, "localhost:2380", "127.0.0.1:2380", "", ""},
-		"every address of a machine": {[]string{"--initial-cluster=default=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://0.0.0.0:2380"}, "localhost:2380", "*:2380", "", "is not an address"},
+		"two are listened on": {[]string{"--listen-peer-urls=http://10.0.0.1:1,http://127.0.0.1:2"},
+			"10.0.0.1:1,127.0.0.1:2", "10.0.0.1:1", "", ""},
+		"two are advertised": {[]string{"--initial-advertise-peer-urls=http://h1:1,http://h2:1"},
+			"localhost:2380", "h1:1", "", "is advertised to the other members"},
+		"the second is listed": {[]string{"--initial-advertise-peer-urls=http://h1:1,http://h2:1",
+			"--initial-cluster=b=http://h3:1,default=http://h2:1,default=http://h1:1"}, "localhost:2380",
+			"h2:1", "h3:1,h2:1", "is advertised to the other members"},
+		"the list alone says it": {[]string{"--listen-peer-urls=http://0.0.0.0:2380",
+			"--initial-cluster=default=http://localhost:2380"}, "0.0.0.0:2380", "localhost:2380", "", ""},
+		"the loopback interface's": {[]string{"--initial-cluster=default=http://127.0.0.1:2380",
+			"--initial-advertise-peer-urls=http://LOCALHOST:2380"}, "localhost:2380", "127.0.0.1:2380", "", ""},
+		"every address of a machine": {[]string{"--initial-cluster=default=http://0.0.0.0:2380",
+			"--initial-advertise-peer-urls=http://0.0.0.0:2380"}, "localhost:2380", "*:2380", "", "is not an address"},
 	} {
 		r, cfg, err := parse(t, nil, tt.args...)
 		if err != nil {
@@ -102,7 +115,8 @@ func TestSeveralPeerURLs(t *testing.T) {
 		if port, any := strings.CutPrefix(tt.own, "*"); any {
 			own = strings.HasSuffix(n.PeerAdvertise, port) && !strings.HasPrefix(n.PeerAdvertise, "0.0.0.0")
 		}
-		if notes := strings.Join(r.Notes, "\n"); n.PeerListen != tt.listen || !own || strings.Join(n.Seeds, ",") != tt.seeds || n.Single != (tt.seeds == "") || !strings.Contains(notes, tt.note) || tt.note == "" && notes != "" {
+		if notes := strings.Join(r.Notes, "\n"); n.PeerListen != tt.listen || !own || strings.Join(n.Seeds, ",") != tt.seeds ||
+			n.Single != (tt.seeds == "") || !strings.Contains(notes, tt.note) || tt.note == "" && notes != "" {
 			t.Errorf("%s: %q, %q, %q, %q", name, n.PeerListen, n.PeerAdvertise, n.Seeds, notes)
 		}
 	}
@@ -110,20 +124,27 @@ func TestSeveralPeerURLs(t *testing.T) {
 
 func TestEtcdsFlagsBecomeOurs(t *testing.T) {
 	r, cfg, err := parse(t, []string{"ETCD_NAME=n", "ETCD_HEARTBEAT_INTERVAL=50", "ETCD_PORT=tcp://1.2.3.4", "ETCD_ELECTION_TIMEOUT=9"},
-		"--listen-client-urls=https://10.0.0.1:2379,http://127.0.0.1:2379", "--listen-client-http-urls=http://127.0.0.1:2381", "--advertise-client-urls=https://a.example:2379,https://b.example:2379",
+		"--listen-client-urls=https://10.0.0.1:2379,http://127.0.0.1:2379",
+		"--listen-client-http-urls=http://127.0.0.1:2381", "--advertise-client-urls=https://a.example:2379,https://b.example:2379",
 		"--election-timeout=700", "--initial-cluster-token=t", "--log-level=panic", "--log-format=json",
-		"--cert-file=c", "--key-file=k", "--trusted-ca-file=ca", "--client-cert-file=cc", "--client-key-file=ck", "--auto-tls", "--tls-min-version=TLS1.3", "--client-cert-allowed-hostname=x,y",
-		"--listen-peer-urls=https://127.0.0.1:2380", "--peer-cert-file=pc", "--peer-key-file=pk", "--peer-trusted-ca-file=pca", "--peer-client-cert-auth", "--peer-auto-tls",
+		"--cert-file=c", "--key-file=k", "--trusted-ca-file=ca", "--client-cert-file=cc",
+		"--client-key-file=ck", "--auto-tls", "--tls-min-version=TLS1.3", "--client-cert-allowed-hostname=x,y",
+		"--listen-peer-urls=https://127.0.0.1:2380", "--peer-cert-file=pc", "--peer-key-file=pk",
+		"--peer-trusted-ca-file=pca", "--peer-client-cert-auth", "--peer-auto-tls",
 		"--snapshot-count=10000", "--pre-vote=true", "--experimental-warning-apply-duration=1s", "--force-new-cluster=false")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if cfg.Node.Name != "n" || cfg.Node.DataDir != "n.etcd" || cfg.Node.Cluster != "t" || cfg.Node.HeartbeatInterval != 50*time.Millisecond || cfg.Node.ElectionTimeout != 700*time.Millisecond ||
-		cfg.Listen != "https://10.0.0.1:2379,http://127.0.0.1:2379,http://127.0.0.1:2381" || cfg.Advertise != "https://a.example:2379,https://b.example:2379" ||
+	if cfg.Node.Name != "n" || cfg.Node.DataDir != "n.etcd" || cfg.Node.Cluster != "t" ||
+		cfg.Node.HeartbeatInterval != 50*time.Millisecond || cfg.Node.ElectionTimeout != 700*time.Millisecond ||
+		cfg.Listen != "https://10.0.0.1:2379,http://127.0.0.1:2379,http://127.0.0.1:2381" ||
+		cfg.Advertise != "https://a.example:2379,https://b.example:2379" ||
 		cfg.LogLevel != "error" || cfg.LogFormat != "json" {
 		t.Errorf("%+v", cfg)
 	}
-	if cfg.TLS.CertFile != "c" || cfg.TLS.KeyFile != "k" || cfg.TLS.ClientCertFile != "cc" || cfg.TLS.ClientKeyFile != "ck" || cfg.TLS.CAFile != "ca" || !cfg.TLS.ClientAuth || cfg.TLS.Auto || cfg.TLS.MinVersion != "TLS1.3" || len(cfg.TLS.AllowedHostnames) != 2 ||
+	if cfg.TLS.CertFile != "c" || cfg.TLS.KeyFile != "k" || cfg.TLS.ClientCertFile != "cc" || cfg.TLS.ClientKeyFile != "ck" ||
+		cfg.TLS.CAFile != "ca" || !cfg.TLS.ClientAuth || cfg.TLS.Auto || cfg.TLS.MinVersion != "TLS1.3" ||
+		len(cfg.TLS.AllowedHostnames) != 2 ||
 		cfg.Node.PeerTLS.CertFile != "pc" || cfg.Node.PeerTLS.KeyFile != "pk" || cfg.Node.PeerTLS.CAFile != "pca" {
 		t.Errorf("%+v, %+v", cfg.TLS, cfg.Node.PeerTLS)
 	}
@@ -167,7 +188,8 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 		{"--discovery is not supported", []string{"--discovery=http://d"}},
 		{"recover force-new", []string{"--force-new-cluster"}},
 		{"or set --peer-auto-tls", []string{"--listen-peer-urls=https://127.0.0.1:1"}},
-		{"requires --peer-trusted-ca-file", []string{"--listen-peer-urls=https://127.0.0.1:1", "--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-auth"}},
+		{"requires --peer-trusted-ca-file", []string{"--listen-peer-urls=https://127.0.0.1:1",
+			"--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-auth"}},
 		{"--trusted-ca-file", []string{"--cert-file=c", "--key-file=k", "--client-cert-auth"}},
 		{"--trusted-ca-file", []string{"--cert-file=c", "--key-file=k", "--client-cert-auth=True"}},
 		{"only http or only https", []string{"--listen-peer-urls=http://127.0.0.1:1,https://127.0.0.1:2"}},
@@ -218,7 +240,8 @@ peer-transport-security:
 		if err != nil {
 			t.Fatal(err)
 		}
-		if cfg.Node.Name != "a" || cfg.Node.DataDir != "a.etcd" || cfg.Node.HeartbeatInterval != 200*time.Millisecond || len(cfg.Node.Seeds) != 2 || !cfg.TLS.ClientAuth || cfg.TLS.CertFile != "c" || len(cfg.TLS.AllowedHostnames) != 1 ||
+		if cfg.Node.Name != "a" || cfg.Node.DataDir != "a.etcd" || cfg.Node.HeartbeatInterval != 200*time.Millisecond ||
+			len(cfg.Node.Seeds) != 2 || !cfg.TLS.ClientAuth || cfg.TLS.CertFile != "c" || len(cfg.TLS.AllowedHostnames) != 1 ||
 			strings.Join(r.Ignored, " ") != "--peer-client-cert-auth" {
 			t.Errorf("%+v, %s", cfg, r.Ignored)
 		}
@@ -254,8 +277,10 @@ discovery-config: {token: "", client: {endpoints: []}}
 	}
 	want := []string{
 		"--config-file replaces all flags and environment variables of etcd; ignored: --log-level --name",
-		"--config-file " + file + " has keys that etcd doesn't have; they were ignored: data-dri (line 1; did you mean data-dir?), colours (line 2), 1 (line 3), " +
-			"client-transport-security.cert (line 7), client-transport-security.key-fiel (line 7; did you mean key-file?), socket-options.linger (line 8)",
+		"--config-file " + file + " has keys that etcd doesn't have; they were ignored: data-dri (line 1; " +
+			"did you mean data-dir?), colours (line 2), 1 (line 3), " +
+			"client-transport-security.cert (line 7), client-transport-security.key-fiel (line 7; did you mean key-file?), " +
+			"socket-options.linger (line 8)",
 	}
 	if !slices.Equal(r.Notes, want) || strings.Join(r.Ignored, " ") != "--socket-reuse-port" {
 		t.Errorf("%q\n%q\n%q", r.Notes, want, r.Ignored)
@@ -265,15 +290,18 @@ discovery-config: {token: "", client: {endpoints: []}}
 		"- name\n":                       ":1: want lines of",
 		"peer-transport-security: [a]\n": ":1: peer-transport-security: want lines of",
 		"a: *b\n":                        "unknown anchor",
-		"discovery-config: {client: {endpoints: [h:1]}}\n":                                               "--discovery-endpoints is not supported",
-		"name: a\nclient-transport-security:\n  allowed-cn: [a]\n":                                       ":3: client-transport-security.allowed-cn is not supported",
+		"discovery-config: {client: {endpoints: [h:1]}}\n": "--discovery-endpoints " +
+			"is not supported",
+		"name: a\nclient-transport-security:\n  allowed-cn: [a]\n": ":3: client-transport-security." +
+			"allowed-cn is not supported",
 		"client-transport-security: {cert-file: c, key-file: k, client-cert-auth: true, trusted-ca: ca}": "--trusted-ca-file",
 	} {
 		if _, _, err := parseFile(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
-	if _, cfg, err := parseFile("name: a\nx: &x {name: b, heartbeat-interval: 50}\n<<: *x\n"); err != nil || cfg.Node.HeartbeatInterval != 50*time.Millisecond {
+	if _, cfg, err := parseFile("name: a\nx: &x {name: b, heartbeat-interval: 50}\n<<: *x\n"); err != nil ||
+		cfg.Node.HeartbeatInterval != 50*time.Millisecond {
 		t.Errorf("what is merged in: %v", err)
 	}
 }
@@ -297,17 +325,23 @@ func TestEtcdsPeerSecurity(t *testing.T) {
 		want    muster.PeerTLS
 		ignored string // part of a message about ignored flags
 	}{
-		"plain":                   {nil, muster.PeerTLS{}, ""},
-		"their own":               {append(secure, "--peer-auto-tls"), muster.PeerTLS{Auto: true}, ""},
-		"their own, and more":     {append(secure, "--peer-auto-tls", "--peer-client-cert-auth", "--peer-crl-file=x"), muster.PeerTLS{Auto: true}, "--peer-crl-file (with --peer-auto-tls"},
-		"their own, plain":        {[]string{"--peer-auto-tls"}, muster.PeerTLS{}, "without TLS"},
-		"files, plain":            {append(files, "--peer-cert-allowed-cn=a"), muster.PeerTLS{}, "without TLS"},
-		"files":                   {append(slices.Clone(files), secure...), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca"}, ""},
-		"files before their own":  {append(slices.Clone(files), "--peer-auto-tls", secure[0]), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca"}, ""},
-		"files, names and a list": {append(slices.Clone(files), "--peer-crl-file=x", "--peer-cert-allowed-cn=a,b", secure[0]), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", CRLFile: "x", AllowedCNs: []string{"a", "b"}}, ""},
-		"files without authority": {append(slices.Clone(files[:2]), secure[0]), muster.PeerTLS{CertFile: "c", KeyFile: "k", SystemRoots: true}, ""},
-		"files for each side":     {append(slices.Clone(files), "--peer-client-cert-file=cc", "--peer-client-key-file=ck", secure[0]), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", ClientCertFile: "cc", ClientKeyFile: "ck"}, ""},
-		"files and hosts":         {append(slices.Clone(files), "--peer-cert-allowed-hostname=a", secure[0]), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", AllowedHostnames: []string{"a"}}, ""},
+		"plain":     {nil, muster.PeerTLS{}, ""},
+		"their own": {append(secure, "--peer-auto-tls"), muster.PeerTLS{Auto: true}, ""},
+		"their own, and more": {append(secure, "--peer-auto-tls", "--peer-client-cert-auth", "--peer-crl-file=x"),
+			muster.PeerTLS{Auto: true}, "--peer-crl-file (with --peer-auto-tls"},
+		"their own, plain": {[]string{"--peer-auto-tls"}, muster.PeerTLS{}, "without TLS"},
+		"files, plain":     {append(files, "--peer-cert-allowed-cn=a"), muster.PeerTLS{}, "without TLS"},
+		"files":            {append(slices.Clone(files), secure...), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca"}, ""},
+		"files before their own": {append(slices.Clone(files), "--peer-auto-tls", secure[0]),
+			muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca"}, ""},
+		"files, names and a list": {append(slices.Clone(files), "--peer-crl-file=x", "--peer-cert-allowed-cn=a,b", secure[0]),
+			muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", CRLFile: "x", AllowedCNs: []string{"a", "b"}}, ""},
+		"files without authority": {append(slices.Clone(files[:2]), secure[0]),
+			muster.PeerTLS{CertFile: "c", KeyFile: "k", SystemRoots: true}, ""},
+		"files for each side": {append(slices.Clone(files), "--peer-client-cert-file=cc", "--peer-client-key-file=ck",
+			secure[0]), muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", ClientCertFile: "cc", ClientKeyFile: "ck"}, ""},
+		"files and hosts": {append(slices.Clone(files), "--peer-cert-allowed-hostname=a", secure[0]),
+			muster.PeerTLS{CertFile: "c", KeyFile: "k", CAFile: "ca", AllowedHostnames: []string{"a"}}, ""},
 	} {
 		r, cfg, err := parse(t, nil, tt.args...)
 		if err != nil {
@@ -315,7 +349,8 @@ func TestEtcdsPeerSecurity(t *testing.T) {
 			continue
 		}
 		ignored := strings.Join(r.Ignored, "\n")
-		if fmt.Sprint(cfg.Node.PeerTLS) != fmt.Sprint(tt.want) || !strings.Contains(ignored, tt.ignored) || tt.ignored == "" && ignored != "" {
+		if fmt.Sprint(cfg.Node.PeerTLS) != fmt.Sprint(tt.want) || !strings.Contains(ignored, tt.ignored) ||
+			tt.ignored == "" && ignored != "" {
 			t.Errorf("%s: %+v, %q", name, cfg.Node.PeerTLS, ignored)
 		}
 	}
@@ -350,7 +385,8 @@ func TestDocumentation(t *testing.T) {
 // etcd reads its file as YAML 1.1, in which yes and off are booleans.
 func TestYesAndNoInTheFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etcd.yml")
-	if err := os.WriteFile(path, []byte("name: yes\nenable-pprof: Yes\nenable-grpc-gateway: off\nforce-new-cluster: no\n"), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte("name: yes\nenable-pprof: Yes\nenable-grpc-gateway: off\nforce-new-cluster: no\n"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, cfg, err := parse(t, nil, "--config-file", path)

@@ -29,7 +29,8 @@ func TestStoreFlags(t *testing.T) {
 		t.Errorf("by default %+v, %v; want etcd's defaults", cfg, err)
 	}
 	cfg, err = parse(t, "--max-txn-ops=7", "--max-request-bytes=1000", "--cache-bytes=5000000", "--auto-compaction-retention=90s")
-	if want := (server.AutoCompaction{Period: 90 * time.Second}); err != nil || cfg.Limits.TxnOps != 7 || cfg.Limits.RequestBytes != 1000 || cfg.CacheBytes != 5e6 || cfg.AutoCompaction != want {
+	if want := (server.AutoCompaction{Period: 90 * time.Second}); err != nil || cfg.Limits.TxnOps != 7 ||
+		cfg.Limits.RequestBytes != 1000 || cfg.CacheBytes != 5e6 || cfg.AutoCompaction != want {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	for _, bad := range []string{"--max-txn-ops=0", "--max-request-bytes=0", "--cache-bytes=1", "--auto-compaction-mode=hourly"} {

@@ -57,7 +57,8 @@ func New(cfg muster.Config, zoneLabel string, env map[string]string, log *slog.L
 	case ordinal(p.set, cfg.Name) < 0:
 		return nil, fmt.Errorf("--name is %q, but must be the name of the pod, such as muster-0", cfg.Name)
 	case !strings.HasPrefix(cfg.PeerAdvertise, cfg.Name+"."):
-		return nil, fmt.Errorf("--peer-advertise is %q, but must be the DNS name of the pod, such as %s.SERVICE:2380", cfg.PeerAdvertise, cfg.Name)
+		return nil, fmt.Errorf("--peer-advertise is %q, but must be the DNS name of the pod, such as %s.SERVICE:2380",
+			cfg.PeerAdvertise, cfg.Name)
 	case cfg.Single || cfg.JoinOnly || cfg.Expect != 0 || len(cfg.Seeds)+len(cfg.Discovery) > 0:
 		return nil, errors.New("the pods find each other by themselves; omit --single, --seeds, --expect, --discover and --join-only")
 	case zoneLabel != "" && p.nodeName == "":

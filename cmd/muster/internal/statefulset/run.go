@@ -41,7 +41,8 @@ func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 				return ErrRestart
 			}
 		case s.clusterID != "" && s.clusterID != st.ClusterID.String():
-			return fmt.Errorf("%w: the volume belongs to cluster %s, but the Secret %s names cluster %s; delete the volume, or delete the key %s of the Secret if the volume is right",
+			return fmt.Errorf("%w: the volume belongs to cluster %s, but the Secret %s names cluster %s; delete the volume, "+
+				"or delete the key %s of the Secret if the volume is right",
 				muster.ErrData, st.ClusterID, p.secretName(), s.clusterID, clusterIDKey)
 		case st.Leader != 0:
 			if time.Since(recorded) >= recordInterval {

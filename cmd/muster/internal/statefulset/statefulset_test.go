@@ -233,7 +233,8 @@ func TestStoppingMemberRefillsTheSecret(t *testing.T) {
 
 func TestWaitBeforeStopIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for f, want := range map[*fakeAPI]time.Duration{{replicas: 3}: 0, {replicas: 0}: 0, {replicas: 1}: removalTime, {down: true}: removalTime} {
+		for f, want := range map[*fakeAPI]time.Duration{{replicas: 3}: 0, {replicas: 0}: 0,
+			{replicas: 1}: removalTime, {down: true}: removalTime} {
 			start := time.Now()
 			f.pod().BeforeStop(t.Context(), healthy{}, Settings{})
 			if got := time.Since(start); got < want || got >= want+pollInterval {
