@@ -2,255 +2,106 @@ package server
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
+	"math"
+	"net"
 	"net/http"
-	"net/url"
 	"strings"
+	"sync"
+	"time"
 
-	"github.com/musterhq/muster"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// Outcome tells whether a failed request may have changed something.
-type Outcome string
+// peerTimeout is how long a member waits for the status of another. Tests raise it.
+var peerTimeout = time.Second
 
-const (
-	// DidNotHappen means that the request changed nothing.
-	DidNotHappen Outcome = "did_not_happen"
-	// Unknown means that the change may have happened, or may still happen.
-	Unknown Outcome = "unknown"
-)
+// diskTimeout is how long a request waits for a measurement of the disk. It is below peerTimeout.
+const diskTimeout = 800 * time.Millisecond
 
-// Error is the response to a request under /v1/ that failed.
-type Error struct {
-	Code    string  `json:"code"` // a name that does not change between releases
-	Message string  `json:"error"`
-	Outcome Outcome `json:"outcome"`
+// newAdmin returns the handler of the routes under /v1/.
+func (s *Server) newAdmin(network address.Network) *admin.Handler {
+	var measuring singleflight.Group // so that a stalled disk blocks only one goroutine
+	return admin.NewHandler(admin.Config{
+		Node:    s.node,
+		Timeout: s.cfg.RequestTimeout,
+		Events:  &s.callbacks.events,
+		Disk: func() admin.DiskUsage {
+			select {
+			case r := <-measuring.DoChan("", func() (any, error) { return s.diskUsage(), nil }):
+				return r.Val.(admin.DiskUsage)
+			case <-time.After(diskTimeout):
+				return admin.DiskUsage{Err: "the disk does not respond"}
+			}
+		},
+		PeerTLS:     s.cfg.peerScheme() == "https",
+		RequestType: service.AdminRequest,
+		PeerTimeout: peerTimeout,
+		Fallback:    func(m cluster.Member) (*admin.Client, error) { return s.clientOf(m, network) },
+	})
 }
 
-// Error implements error.
-func (e *Error) Error() string { return e.Message }
-
-// Done is the response to a request that changed the cluster.
-type Done struct {
-	Done   string         `json:"done"` // what was done, for people
-	ID     cluster.NodeID `json:"id,omitempty"`
-	Leader cluster.NodeID `json:"leader,omitempty"`
-}
-
-// PolicyAnswer is the response to GET /v1/policy.
-type PolicyAnswer struct {
-	Settings map[string]string `json:"settings"` // by the keys of cluster.Policy; an empty value stands for the default
-	Index    uint64            `json:"index"`    // the log index that this member has applied
-}
-
-// PolicyEdit is the body of POST /v1/policy.
-type PolicyEdit struct {
-	Settings map[string]string `json:"settings"` // the settings to change; an empty value restores the default
-	Why      string            `json:"why,omitempty"`
-}
-
-// admin returns an HTTP handler that calls f with the request timeout, and sends f's
-// result or error as JSON.
-func (s *Server) admin(f func(ctx context.Context, r *http.Request) (any, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), s.cfg.RequestTimeout)
-		defer cancel()
-		response, err := f(ctx, r)
-		if err != nil {
-			code, e := s.errorResponse(err)
-			writeJSON(w, code, e)
-			return
-		}
-		writeJSON(w, http.StatusOK, response)
+// diskUsage measures the store and the file system of this member.
+func (s *Server) diskUsage() admin.DiskUsage {
+	d := admin.DiskUsage{Quota: max(s.cfg.Limits.QuotaBytes, 0)}
+	d.Store, d.Used = s.store.Size()
+	if free, total, err := s.cfg.diskSpace(); err == nil {
+		d.Free, d.Total = free, total
 	}
+	return d
 }
 
-var errNoSuchMember = errors.New("no member has the name or ID")
-
-// errorResponse returns the status code and the body for an error.
-func (s *Server) errorResponse(err error) (int, Error) {
-	if e, ok := errors.AsType[*Error](err); ok { // the response of another member
-		return http.StatusBadGateway, Error{Code: e.Code, Message: err.Error(), Outcome: e.Outcome}
+// diskSpace measures the file system of the data directory, in bytes.
+func (c Config) diskSpace() (free, total int64, err error) {
+	if c.Node.DiskSpace != nil {
+		return c.Node.DiskSpace()
 	}
-	for _, known := range []struct {
-		err    error
-		code   string
-		status int
-	}{
-		{muster.ErrUnknownOutcome, "unknown_outcome", http.StatusGatewayTimeout},
-		{muster.ErrNotMember, "not_member", http.StatusServiceUnavailable},
-		{muster.ErrNotLeader, "no_leader", http.StatusServiceUnavailable},
-		{muster.ErrOverloaded, "overloaded", http.StatusTooManyRequests},
-		{muster.ErrDiskFull, "disk_full", http.StatusInsufficientStorage},
-		{muster.ErrRefused, "refused", http.StatusConflict},
-		{muster.ErrConfig, "invalid", http.StatusBadRequest},
-		{muster.ErrRemoved, "removed", http.StatusGone},
-		{muster.ErrStopped, "stopped", http.StatusServiceUnavailable},
-		{errNoSuchMember, "no_such_member", http.StatusNotFound},
-		{context.DeadlineExceeded, "unknown_outcome", http.StatusGatewayTimeout},
-		{context.Canceled, "unknown_outcome", http.StatusGatewayTimeout},
-	} {
-		if !errors.Is(err, known.err) {
-			continue
-		}
-		e := Error{Code: known.code, Message: err.Error(), Outcome: DidNotHappen}
-		switch known.code {
-		case "unknown_outcome":
-			e.Outcome = Unknown
-		case "not_member":
-			e.Message += s.firstReason()
-		}
-		return known.status, e
-	}
-	return http.StatusInternalServerError, Error{Code: "failed", Message: err.Error(), Outcome: Unknown}
+	u, err := fsys.OS.Usage(c.Node.DataDir)
+	return int64(min(u.Free, math.MaxInt64)), int64(min(u.Total, math.MaxInt64)), err
 }
 
-// find returns the member with the given name or ID. By ID it also finds a member that
-// was added with MemberAdd and has not started yet.
-func (s *Server) find(nameOrID string) (cluster.MemberStatus, error) {
-	st := s.node.Status()
-	if st.ClusterID.IsZero() {
-		return cluster.MemberStatus{}, muster.ErrNotMember
+// clientOf returns a client for the client port of another member. Releases up to 0.2.0 tell their
+// status only there.
+func (s *Server) clientOf(m cluster.Member, network address.Network) (*admin.Client, error) {
+	if m.ClientAddr == "" {
+		return nil, fmt.Errorf("%s has no client address", m.Name)
 	}
-	for _, m := range st.Members {
-		if m.Name == nameOrID {
-			return m, nil
-		}
-	}
-	if id, err := cluster.ParseNodeID(nameOrID); err == nil {
-		if m, ok := st.Known(id); ok {
-			return m, nil
-		}
-		if a, ok := st.Announcement(id); ok {
-			return cluster.MemberStatus{Member: cluster.Member{ID: a.ID, Name: "the announced member"}}, nil
-		}
-	}
-	return cluster.MemberStatus{}, fmt.Errorf("%w %q; `muster members` lists them", errNoSuchMember, nameOrID)
-}
-
-func (s *Server) remove(ctx context.Context, r *http.Request) (any, error) {
-	m, err := s.find(r.PathValue("id"))
+	cfg, err := s.cfg.TLS.forClient()
 	if err != nil {
 		return nil, err
 	}
-	// A removal can't be undone, so don't guess between a member and its replacement.
-	for _, other := range s.node.Status().Members {
-		if other.Name == r.PathValue("id") && other.ID != m.ID {
-			return nil, fmt.Errorf("%w: the members %s and %s are both named %s; use the ID that `muster members` shows",
-				muster.ErrRefused, m.ID, other.ID, m.Name)
+	addr, transport := m.ClientAddr, &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, DialContext: network.Dial}
+	if scheme, file, _ := strings.Cut(addr, "://"); scheme == "unix" || scheme == "unixs" {
+		addr = strings.Replace(scheme, "unix", "http", 1) + "://localhost"
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", file)
 		}
 	}
-	remove := s.node.Remove
-	if isSet(r, "below_floor") {
-		remove = s.node.RemoveBelowFloor
-	}
-	if err := remove(ctx, m.ID); err != nil {
-		return nil, fmt.Errorf("remove %s: %w", m.Name, err)
-	}
-	return Done{Done: fmt.Sprintf("%s (%s) was removed", m.Name, m.ID), ID: m.ID}, nil
+	return &admin.Client{Addr: addr, Do: (&http.Client{Transport: transport}).Do}, nil
 }
 
-func (s *Server) promote(ctx context.Context, r *http.Request) (any, error) {
-	m, err := s.find(r.PathValue("id"))
-	if err != nil {
-		return nil, err
-	}
-	if err := s.node.Promote(ctx, m.ID); err != nil {
-		return nil, fmt.Errorf("promote %s: %w", m.Name, err)
-	}
-	return Done{Done: fmt.Sprintf("%s (%s) may vote, as soon as the policy wants one more voter", m.Name, m.ID), ID: m.ID}, nil
+// ClusterStatus asks all other members for their status, which takes up to about a second.
+func (s *Server) ClusterStatus(ctx context.Context) admin.ClusterStatus {
+	return s.admin.ClusterStatus(ctx)
 }
 
-func (s *Server) leave(ctx context.Context, r *http.Request) (any, error) {
-	self := s.node.Status().Self
-	leave := s.node.Leave
-	if isSet(r, "below_floor") {
-		leave = s.node.LeaveBelowFloor
+// serveClusterView serves the cluster's status and reasons to the console. They share a
+// response so that both come from the same member, even through a load balancer, and
+// occupy only one of the browser's few connections.
+func (s *Server) serveClusterView(w http.ResponseWriter, r *http.Request) {
+	var view struct {
+		Status admin.ClusterStatus `json:"status"`
+		Why    admin.WhyAnswer     `json:"why"`
 	}
-	// The node stops when it has left, possibly before Leave returns. Then the error is
-	// ErrRemoved.
-	if err := leave(ctx); err != nil && !errors.Is(err, muster.ErrRemoved) {
-		return nil, fmt.Errorf("leave: %w", err)
-	}
-	return Done{Done: fmt.Sprintf("%s (%s) has left the cluster", self.Name, self.ID), ID: self.ID}, nil
-}
-
-func (s *Server) transfer(ctx context.Context, r *http.Request) (any, error) {
-	var to cluster.NodeID // 0: the node chooses
-	if name := r.URL.Query().Get("to"); name != "" {
-		m, err := s.find(name)
-		if err != nil {
-			return nil, err
-		}
-		to = m.ID
-	}
-	if err := s.node.Transfer(ctx, to); err != nil {
-		return nil, fmt.Errorf("transfer leadership: %w", err)
-	}
-	st := s.node.Status()
-	leader, _ := st.Member(st.Leader)
-	return Done{Done: fmt.Sprintf("%s leads in term %d", leader.Name, st.Term), Leader: st.Leader}, nil
-}
-
-func (s *Server) abandonGenesis(ctx context.Context, r *http.Request) (any, error) {
-	gone := strings.FieldsFunc(r.URL.Query().Get("gone"), func(c rune) bool { return c == ',' })
-	if err := s.node.AbandonGenesis(ctx, gone); err != nil {
-		return nil, fmt.Errorf("abandon the genesis: %w", err)
-	}
-	self := s.node.Status().Self
-	return Done{Done: fmt.Sprintf("%s (%s) has given up the genesis that it had accepted", self.Name, self.ID), ID: self.ID}, nil
-}
-
-func (s *Server) policy(context.Context, *http.Request) (any, error) {
-	st := s.node.Status()
-	if st.ClusterID.IsZero() {
-		return nil, muster.ErrNotMember
-	}
-	out := PolicyAnswer{Settings: map[string]string{}, Index: st.Applied}
-	for _, key := range cluster.PolicyKeys() {
-		out.Settings[key] = st.Policy.Get(key)
-	}
-	return out, nil
-}
-
-func (s *Server) setPolicy(ctx context.Context, r *http.Request) (any, error) {
-	const maxBytes = 64 << 10
-	var edit PolicyEdit
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxBytes)).Decode(&edit); err != nil || len(edit.Settings) == 0 {
-		return nil, fmt.Errorf("%w: want a JSON object with the settings to change, such as {\"settings\":{\"target-voters\":\"5\"}}", muster.ErrConfig)
-	}
-	if _, err := s.node.Status().Policy.Edited(edit.Settings); err != nil { // needs no leader to find out
-		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
-	}
-	if err := s.node.SetPolicy(ctx, edit.Settings, edit.Why); err != nil {
-		return nil, fmt.Errorf("change the policy: %w", err)
-	}
-	return Done{Done: event.PolicyChanged{Settings: edit.Settings}.Text()}, nil
-}
-
-// plan returns the next membership change. Only the leader knows it, so other
-// members pass the request on.
-func (s *Server) plan(ctx context.Context, r *http.Request) (any, error) {
-	suppose := r.URL.Query().Get("if")
-	forecast, err := s.node.Plan(ctx, suppose)
-	if !errors.Is(err, muster.ErrNotLeader) {
-		return forecast, err
-	}
-	st := s.node.Status()
-	if st.ClusterID.IsZero() {
-		return nil, muster.ErrNotMember
-	}
-	leader, ok := st.Member(st.Leader)
-	if !ok || leads(st) || isSet(r, "forwarded") {
-		return nil, fmt.Errorf("%w: only the leader knows the next membership change", muster.ErrNotLeader)
-	}
-	if err := s.askMember(ctx, leader.Member, "/v1/plan?forwarded=1&if="+url.QueryEscape(suppose), &forecast); err != nil {
-		return nil, fmt.Errorf("forward the request to the leader %s: %w", leader.Name, err)
-	}
-	return forecast, nil
+	var group sync.WaitGroup
+	group.Go(func() { view.Status = s.ClusterStatus(r.Context()) })
+	view.Why = admin.Explain(r.Context(), s.node, true)
+	group.Wait()
+	admin.WriteJSON(w, http.StatusOK, view)
 }

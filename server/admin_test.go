@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
 func (r *rig) say(t *testing.T, path, body string) (int, string) {
@@ -79,5 +81,26 @@ func TestPlanIsAskedOfTheLeader(t *testing.T) {
 	leader.node.opErr = fmt.Errorf("%w: explode is not understood", muster.ErrConfig)
 	if code, body := r.do(t, "GET", "/v1/plan?if=explode"); code != 502 || !strings.Contains(body, "explode is not understood") || !strings.Contains(body, `"code":"invalid"`) {
 		t.Errorf("%d %s", code, body)
+	}
+}
+
+// Members that are behind NAT or a firewall advertise client addresses that the others can't reach.
+func TestStatusNeedsNoClientPorts(t *testing.T) {
+	unreachable := loopback.Addrs(t, 1)[0]
+	x := startTrioWith(t, func(_ int, c *Config) { c.Advertise = unreachable })
+	_, others := x.leader()
+	c := &admin.Client{Addr: others[0].ports[0].Addr().String()}
+	defer http.DefaultClient.CloseIdleConnections()
+	if _, err := c.Plan(t.Context(), ""); err != nil {
+		t.Errorf("plan: %v", err)
+	}
+	disks, err := c.Disks(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, m := range others[0].ClusterStatus(t.Context()).Members {
+		if m.Err != "" || m.ClientAddr != unreachable || disks[i].Total == 0 {
+			t.Errorf("%+v with the disk %+v", m, disks[i])
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/etcd/service/alarm"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -20,8 +22,8 @@ func TestAlarmsAndHealth(t *testing.T) {
 	for r.node.proposals() == 0 { // the leader takes the leases over
 		time.Sleep(time.Millisecond)
 	}
-	r.raise(context.Background(), pb.AlarmType_NOSPACE, 1)
-	r.raise(context.Background(), pb.AlarmType_NOSPACE, 1) // is raised already
+	alarm.Raise(context.Background(), r.services, pb.AlarmType_NOSPACE, 1)
+	alarm.Raise(context.Background(), r.services, pb.AlarmType_NOSPACE, 1) // is raised already
 	if n, proposals := len(r.store.Alarms()), r.node.proposals()-1; n != 1 || proposals != 1 {
 		t.Fatalf("%d alarms, %d proposals; want one of each", n, proposals)
 	}
@@ -36,7 +38,7 @@ func TestAlarmsAndHealth(t *testing.T) {
 			t.Errorf("%s: %s, want %s", path, got, want)
 		}
 	}
-	r.raise(context.Background(), pb.AlarmType_CORRUPT, 1)
+	alarm.Raise(context.Background(), r.services, pb.AlarmType_CORRUPT, 1)
 	if got := r.answer(t, "/readyz"); !strings.HasPrefix(got, "503 ") || !strings.Contains(got, "[-]data_corruption failed: ALARM CORRUPT") {
 		t.Errorf("/readyz: %s", got)
 	}
@@ -48,15 +50,21 @@ func TestAlarmsAndHealth(t *testing.T) {
 // Whoever raises an alarm, each member's log says once what it keeps from
 // happening, and when it is over.
 func TestAlarmsAreLogged(t *testing.T) {
-	r := newRig(t)
-	out := &logged{}
-	s := &Server{log: slog.New(slog.NewTextHandler(out, nil)), store: r.store, node: r.node}
-	r.raise(t.Context(), pb.AlarmType_NOSPACE, 1)
-	told := s.logAlarms(nil)
-	told = s.logAlarms(told)
-	if got := out.String(); strings.Count(got, "alarm NOSPACE") != 1 || !strings.Contains(got, "etcdctl alarm disarm") {
-		t.Errorf("raised: %s", got)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
 	}
+	out := &logged{}
+	r := newRigAt(t, l, func(c *Config) { c.Node.Logger = slog.New(slog.NewTextHandler(out, nil)) })
+	alarm.Raise(t.Context(), r.services, pb.AlarmType_NOSPACE, 1)
+	waitFor := func(text string) {
+		for end := time.Now().Add(patience); !strings.Contains(out.String(), text); time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("the log lacks %q:\n%s", text, out)
+			}
+		}
+	}
+	waitFor("etcdctl alarm disarm")
 	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -64,9 +72,9 @@ func TestAlarmsAreLogged(t *testing.T) {
 	if _, err := r.node.Propose(t.Context(), cmd); err != nil {
 		t.Fatal(err)
 	}
-	s.logAlarms(told)
-	if got := out.String(); !strings.Contains(got, "the alarm NOSPACE was cleared") {
-		t.Errorf("cleared: %s", got)
+	waitFor("the alarm NOSPACE was cleared")
+	if n := strings.Count(out.String(), "alarm_raised"); n != 1 {
+		t.Errorf("the alarm was logged %d times:\n%s", n, out)
 	}
 }
 

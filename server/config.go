@@ -235,7 +235,7 @@ func (c Config) commandBytes() int {
 
 // monitoredFiles returns the files that the metrics report on.
 func (c Config) monitoredFiles() metrics.Files {
-	return metrics.Files{DataDir: c.Node.DataDir, DiskSpace: c.Node.DiskSpace, Certificates: map[string]string{
+	return metrics.Files{DiskSpace: c.diskSpace, Certificates: map[string]string{
 		"tls-cert": c.TLS.CertFile, "tls-client-cert": c.TLS.ClientCertFile,
 		"peer-tls-cert": c.Node.PeerTLS.CertFile, "peer-tls-client-cert": c.Node.PeerTLS.ClientCertFile,
 	}}

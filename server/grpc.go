@@ -75,8 +75,8 @@ func (s *Server) newGRPC() *grpc.Server {
 }
 
 // awaitReady closes the channel s.begun when the member is ready for the first time.
-func (s *Server) awaitReady() {
-	if s.node.Ready(s.background) == nil {
+func (s *Server) awaitReady(ctx context.Context) {
+	if s.node.Ready(ctx) == nil {
 		s.api.SetCaughtUp()
 		close(s.begun)
 	}

@@ -2,14 +2,13 @@ package server
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
 )
 
 // A member whose keys differ from those of the others is named in an alarm.
@@ -25,18 +24,14 @@ func TestCorruptCheck(t *testing.T) {
 		if to == 3 {
 			return []byte(`{"hash":1,"compacted":-1}`), nil
 		}
-		return r.callbacks.answer(ctx, 1, req)
+		return r.callbacks.requests.Answer(ctx, 1, req)
 	}
-	r.checkHashes()
+	hashcheck.Service(r.services, false, hashcheck.Schedule{AtStart: true}).Run(t.Context())
 	if a := r.store.Alarms(); len(a) != 1 || a[0].Alarm != pb.AlarmType_CORRUPT || a[0].MemberID != 3 {
 		t.Errorf("alarms: %v", a)
 	}
 	if why := r.Why(); len(why) != 1 || why[0].Code != "alarm_corrupt" || why[0].Peer != 3 || !strings.Contains(why[0].Text, "n3") {
 		t.Errorf("why: %+v", why)
 	}
-	for _, req := range []string{"", "?", "h{"} {
-		if _, err := r.callbacks.answer(t.Context(), 2, []byte(req)); !errors.Is(err, muster.ErrRefused) {
-			t.Errorf("request %q: %v, want %v", req, err, muster.ErrRefused)
-		}
-	}
+
 }

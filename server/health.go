@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 )
 
@@ -30,7 +31,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
 	err := s.checkAlarms(r.URL.Query()["exclude"])
 	if err == nil && !serializable {
-		err = s.checkData()
+		err = s.services.CheckData()
 	}
 	if err == nil && !serializable {
 		err = s.checkDisk()
@@ -43,11 +44,11 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		s.metrics.HealthFailures.Add(1)
-		writeJSON(w, http.StatusServiceUnavailable, Health{Health: "false", Reason: err.Error()})
+		admin.WriteJSON(w, http.StatusServiceUnavailable, Health{Health: "false", Reason: err.Error()})
 		return
 	}
 	s.metrics.HealthSuccesses.Add(1)
-	writeJSON(w, http.StatusOK, Health{Health: "true"})
+	admin.WriteJSON(w, http.StatusOK, Health{Health: "true"})
 }
 
 // check is one named health check of /livez or /readyz.
@@ -73,7 +74,7 @@ func (s *Server) readyChecks() []check {
 			return nil
 		}},
 		{"data_corruption", func(context.Context) error {
-			return cmp.Or(s.checkAlarms([]string{pb.AlarmType_NOSPACE.String()}), s.checkData())
+			return cmp.Or(s.checkAlarms([]string{pb.AlarmType_NOSPACE.String()}), s.services.CheckData())
 		}},
 		{"serializable_read", func(ctx context.Context) error { return s.checkRead(ctx, true) }},
 		{"linearizable_read", func(ctx context.Context) error { return s.checkRead(ctx, false) }},
@@ -87,16 +88,6 @@ func (s *Server) checkAlarms(exclude []string) error {
 	for _, a := range s.store.Alarms() {
 		if name := a.GetAlarm().String(); !slices.Contains(exclude, name) {
 			return errors.New("ALARM " + name) // as in etcd
-		}
-	}
-	return nil
-}
-
-// checkData returns an error if the data of this member differs from that of a majority.
-func (s *Server) checkData() error {
-	for _, r := range s.monitor.Why() {
-		if r.Peer == s.node.Glance().Self {
-			return errors.New(r.Text)
 		}
 	}
 	return nil

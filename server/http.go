@@ -3,14 +3,12 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/pprof"
 	"runtime"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
@@ -18,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server/internal/console"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/middleware"
@@ -131,7 +130,8 @@ func (s *Server) monitoringRoutes(metrics http.Handler) *http.ServeMux {
 func (s *Server) routes(metrics http.Handler) http.Handler {
 	mux := s.monitoringRoutes(metrics)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, http.StatusOK, Versions{version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion}, muster.Version})
+		etcd := version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion}
+		admin.WriteJSON(w, http.StatusOK, Versions{etcd, muster.Version})
 	})
 	if s.cfg.HTTP.Profiles {
 		s.addProfiles(mux)
@@ -142,25 +142,8 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 	page := &console.Console{API: s.api, Conn: s.inProcess.Conn, Node: s.node, Store: s.store, NoKeys: s.cfg.HTTP.NoGateway}
 	page.Register(mux)
 	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
-	mux.HandleFunc("GET /v1/status", s.serveStatus)
-	mux.Handle("GET /v1/disk", &diskHandler{server: s})
-	mux.HandleFunc("GET /v1/why", s.serveWhy)
-	mux.HandleFunc("GET /v1/events", s.serveEvents)
-	mux.HandleFunc("GET /v1/plan", s.admin(s.plan))
-	mux.HandleFunc("GET /v1/policy", s.admin(s.policy))
-	mux.HandleFunc("POST /v1/policy", s.admin(s.setPolicy))
-	mux.HandleFunc("POST /v1/members/{id}/remove", s.admin(s.remove))
-	mux.HandleFunc("POST /v1/members/{id}/promote", s.admin(s.promote))
-	mux.HandleFunc("POST /v1/approve", s.admin(s.approve))
-	mux.HandleFunc("POST /v1/leave", s.admin(s.leave))
-	mux.HandleFunc("POST /v1/transfer", s.admin(s.transfer))
-	mux.HandleFunc("POST /v1/abandon-genesis", s.admin(s.abandonGenesis))
-	mux.HandleFunc("GET /v1/migration", s.admin(s.migrationStatus))
-	mux.HandleFunc("POST /v1/migration", s.admin(s.startMigration))
-	mux.HandleFunc("POST /v1/migration/finish", s.admin(s.finishMigration))
-	mux.HandleFunc("POST /v1/migration/abort", s.admin(s.abortMigration))
-	mux.HandleFunc("POST /v1/migration/back", s.admin(s.noteMigrationBack))
-	return s.rootOnly(mux)
+	mux.Handle("/v1/", s.rootOnly(s.admin))
+	return mux
 }
 
 // serveGateway serves the JSON API. As in etcd, it refuses client certificates with a
@@ -203,7 +186,7 @@ func (s *Server) addProfiles(mux *http.ServeMux) {
 // they show no keys, and help to find faults.
 func (s *Server) rootOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/v1/") && r.Method != http.MethodGet && r.Method != http.MethodHead {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			s.inFlight.Add(1)
 			defer s.inFlight.Add(-1)
 			if err := s.api.AdmitHTTP(r); err != nil {
@@ -217,31 +200,22 @@ func (s *Server) rootOnly(next http.Handler) http.Handler {
 
 // refuse responds to a request that changes the cluster and is not from root.
 func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
-	e, code := Error{Outcome: DidNotHappen}, http.StatusForbidden
+	e, code := admin.Error{Outcome: admin.DidNotHappen}, http.StatusForbidden
 	switch st.Code() {
 	case codes.Unauthenticated, codes.InvalidArgument:
-		e.Code, e.Message, code = "unauthenticated", st.Message(), http.StatusUnauthorized
+		e.Code, e.Message, code = admin.CodeUnauthenticated, st.Message(), http.StatusUnauthorized
 		w.Header().Set("WWW-Authenticate", `Basic realm="muster"`)
 		if r.Header.Get("Authorization") == "" {
 			e.Message = "authentication is enabled, and the request has no user and password: give --user root"
 		}
 	case codes.Unavailable:
-		e.Code, e.Message, code = "no_leader", "it is not known now who may change the cluster: "+st.Message(), http.StatusServiceUnavailable
+		e.Code, code = admin.CodeNoLeader, http.StatusServiceUnavailable
+		e.Message = "it is not known now who may change the cluster: " + st.Message()
 	case codes.ResourceExhausted:
-		e.Code, e.Message, code = "overloaded", st.Message(), http.StatusTooManyRequests
+		e.Code, e.Message, code = admin.CodeOverloaded, st.Message(), http.StatusTooManyRequests
 	default:
-		e.Code, e.Message = "permission_denied", st.Message()+": only root may change the cluster while authentication is enabled"
+		e.Code = admin.CodePermissionDenied
+		e.Message = st.Message() + ": only root may change the cluster while authentication is enabled"
 	}
-	writeJSON(w, code, e)
-}
-
-func writeJSON(w http.ResponseWriter, code int, v any) {
-	b, err := json.Marshal(v)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(code)
-	_, _ = w.Write(append(b, '\n')) // it fails when the client has disconnected
+	admin.WriteJSON(w, code, e)
 }

@@ -10,35 +10,23 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
-	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/statemachine"
 )
 
-// instrumentedNode wraps a node to record metrics of proposals and reads. It also extends
-// Why with the alarms and the state of a migration, which only the store knows.
+// instrumentedNode wraps a node to record metrics of proposals and reads, and to add the reasons of the
+// services to Why.
 type instrumentedNode struct {
 	member
-	store   *kv.Store
-	metrics *metrics.Metrics
-	monitor *hashcheck.Monitor
-	waits   func() []event.Reason // about the requests of clients
+	metrics  *metrics.Metrics
+	services *service.Member
 }
 
-// Why returns what the node is waiting for, plus a reason for each raised alarm, for
-// members whose data differs, for an unfinished migration, and for requests that wait.
+// Why returns what the node and the services wait for.
 func (n instrumentedNode) Why() []event.Reason {
-	var stored []event.Reason
-	if alarms := n.store.Alarms(); len(alarms) > 0 {
-		stored = WhyAlarms(n.Status(), alarms)
-	}
-	stored = append(stored, whyMigration(n.store.Migration())...)
-	if n.Glance().Leader == 0 {
-		diagnose.AfterElection(stored)
-	}
-	return slices.Concat(n.member.Why(), n.monitor.Why(), stored, n.waits())
+	return slices.Concat(n.member.Why(), n.services.Why())
 }
 
 // Propose passes the command to the node, and counts failed proposals in the metrics.

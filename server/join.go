@@ -1,12 +1,7 @@
 package server
 
 import (
-	"context"
-	"fmt"
-	"net/http"
-
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -26,36 +21,6 @@ func (c *Config) peerScheme() string {
 		return "https"
 	}
 	return "http"
-}
-
-// approve allows one node at a peer address to join. The request may be repeated.
-func (s *Server) approve(ctx context.Context, r *http.Request) (any, error) {
-	given := r.URL.Query().Get("addr")
-	parsed, err := address.Parse(given)
-	if err != nil || parsed.Host == "" {
-		return nil, fmt.Errorf("%w: %q is not a peer address: want host:port, as `muster why` shows it", muster.ErrConfig, given)
-	}
-	addr := parsed.Lower().String()
-	if _, err := s.node.ReadIndex(ctx); err != nil {
-		return nil, fmt.Errorf("approve %s: %w", addr, err)
-	}
-	st := s.node.Status()
-	for _, m := range st.Members {
-		if m.PeerAddr == addr {
-			return Done{Done: fmt.Sprintf("%s at %s is a member already", m.Name, addr), ID: m.ID}, nil
-		}
-	}
-	done := fmt.Sprintf("the node at %s may join", addr)
-	for _, a := range st.Announced {
-		if a.Expects(addr) {
-			return Done{Done: done, ID: a.ID}, nil
-		}
-	}
-	a, err := s.node.Announce(ctx, []string{s.cfg.peerScheme() + "://" + addr}, false)
-	if err != nil {
-		return nil, fmt.Errorf("approve %s: %w", addr, err)
-	}
-	return Done{Done: done, ID: a.ID}, nil
 }
 
 // peerPortWarning returns a warning if members use TLS, but neither a certificate nor a

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -14,7 +13,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
@@ -26,23 +24,26 @@ type trio struct {
 
 func startTrio(t testing.TB) *trio {
 	t.Helper()
-	return startTracedTrio(t, [3]Tracing{})
+	return startTrioWith(t, func(int, *Config) {})
 }
 
-func startTracedTrio(t testing.TB, tracing [3]Tracing) *trio {
+// startTrioWith calls change with the number and the configuration of each server.
+func startTrioWith(t testing.TB, change func(int, *Config)) *trio {
 	t.Helper()
 	addrs := loopback.Addrs(t, 6)
 	x := &trio{t: t, servers: make([]*Server, 3)}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := range x.servers {
-		s, err := Start(ctx, Config{
-			Listen: addrs[3+i], CacheBytes: 1 << 20, Tracing: tracing[i],
+		cfg := Config{
+			Listen: addrs[3+i], CacheBytes: 1 << 20,
 			Node: muster.Config{
 				Name: fmt.Sprintf("n%d", i+1), DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:3],
 				HeartbeatInterval: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 			},
-		})
+		}
+		change(i, &cfg)
+		s, err := Start(ctx, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -218,16 +219,6 @@ func TestConcurrency(t *testing.T) {
 	case <-two.Done():
 		t.Error("its session has ended")
 	default:
-	}
-}
-
-// Another member may ask before the server has started.
-func TestLeaseRequestsOfMembers(t *testing.T) {
-	if _, err := (&callbacks{}).answer(t.Context(), 1, []byte{lessor.RequestType}); !errors.Is(err, muster.ErrRefused) {
-		t.Errorf("before the server has started: %v", err)
-	}
-	if _, err := newRig(t).callbacks.answer(t.Context(), 1, []byte{lessor.RequestType, 'r', 1}); err == nil || errors.Is(err, muster.ErrRefused) {
-		t.Errorf("an invalid request: %v", err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -14,10 +15,11 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
-	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
@@ -35,17 +37,9 @@ import (
 // member is the part of a *muster.Node that a server uses.
 type member interface {
 	etcdapi.Node
-	Remove(ctx context.Context, id cluster.NodeID) error
+	admin.Node
+	service.Node
 	HandOver(ctx context.Context)
-	Leave(ctx context.Context) error
-	LeaveBelowFloor(ctx context.Context) error
-	SetPolicy(ctx context.Context, settings map[string]string, why string) error
-	Plan(ctx context.Context, suppose string) (event.Forecast, error)
-	Survey(ctx context.Context) event.Survey
-	AbandonGenesis(ctx context.Context, gone []string) error
-	Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error)
-	Require(ctx context.Context, f cluster.Feature) error
-	Ready(ctx context.Context) error
 	Alive(ctx context.Context) error
 	Stop(ctx context.Context) error
 	Close() error
@@ -61,45 +55,23 @@ var _ member = (*muster.Node)(nil)
 // Server is a running member and its client port. Its methods are safe for
 // concurrent use.
 type Server struct {
+	port
 	cfg       Config
-	log       *slog.Logger
 	node      member
 	store     *kv.Store
 	callbacks *callbacks
-	metrics   *metrics.Metrics
 	tracer    *tracing.Tracer // nil: tracing is off
-	quota     *quota.Quota    // nil: none
 	budget    *budget.Budget
-	leases    *lessor.Keeper
-	monitor   *hashcheck.Monitor
-	migrator  *migration.Migrator
-	advertise string // the first address for clients
-
-	network   address.Network
+	admin     *admin.Handler
 	ports     []net.Listener // for clients
-	listener  *listener.Splitter
-	grpcBytes listener.ByteCounts
-	httpBytes listener.ByteCounts
+	advertise string         // the first address for clients
 
-	api         *etcdapi.Server
-	inProcess   *gateway.InProcess
-	locks       *lockapi.Server
-	gateway     *gateway.Gateway
-	grpc        *grpc.Server
-	http        *http.Server
-	monitoring  *http.Server  // on ListenMetrics
-	inFlight    atomic.Int64  // requests to package http that change the cluster, or are unary gRPC calls
-	peerTimeout time.Duration // for requests to other members
+	services    *service.Member
+	endServices context.CancelFunc
 
-	begun         chan struct{}   // closed when the node is ready for the first time
-	background    context.Context // ends with the node
-	endBackground context.CancelFunc
-	stopping      context.Context // ends when the server accepts no more requests
-	stopRequests  context.CancelFunc
-
-	leaving atomic.Bool // Stop or Close was called
-	once    sync.Once
-	group   sync.WaitGroup // all goroutines
+	begun   chan struct{}  // closed when the node is ready for the first time
+	leaving atomic.Bool    // Stop or Close was called
+	group   sync.WaitGroup // the goroutines that accept connections
 	done    chan struct{}
 	err     error // why the node stopped by itself; set before done is closed
 }
@@ -137,7 +109,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied,
 	})
-	cb := &callbacks{store: store, metrics: m}
+	cb := &callbacks{metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
 	nc.Features = append(cluster.Features{migration.Feature}, nc.Features...)
@@ -158,62 +130,60 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
-	s := newServer(cfg, node, store, cb, auth, tracer)
+	s := newServer(cfg, node, store, cb, auth, tracer, address.NetworkOf(ctx))
 	s.advertise, _, _ = strings.Cut(advertised, ",")
-	s.network = address.NetworkOf(ctx)
 	s.serve(clients, monitoring)
 	return s, nil
 }
 
 // newServer returns a server that isn't running yet. tracer is nil if tracing is off.
-func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etcdapi.Authentication, tracer *tracing.Tracer) *Server {
+func newServer(
+	cfg Config, node member, store *kv.Store, cb *callbacks,
+	auth etcdapi.Authentication, tracer *tracing.Tracer, network address.Network,
+) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
 	if tracer != nil {
 		node, reads = tracedNode{node, tracer}, tracedStore{reads, tracer}
 	}
-	monitor := &hashcheck.Monitor{Node: node, Store: store}
+	log := cmp.Or(cfg.Node.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
-		cfg: cfg, log: cfg.Node.Logger, store: store, callbacks: cb, metrics: cb.metrics, tracer: tracer,
-		monitor:   monitor,
-		inProcess: gateway.NewInProcess(), peerTimeout: time.Second,
+		port: port{log: log, metrics: cb.metrics, inProcess: gateway.NewInProcess()},
+		cfg:  cfg, store: store, callbacks: cb, tracer: tracer,
 		done: make(chan struct{}), begun: make(chan struct{}),
 	}
-	if s.log == nil {
-		s.log = slog.New(slog.DiscardHandler)
-	}
-	monitor.Log = s.log
-	s.node = instrumentedNode{node, store, cb.metrics, monitor, s.whyRequestsWait}
-	s.budget = budget.New(cfg.Limits.responseBytes(), s.log)
-	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
-	s.background, s.endBackground = context.WithCancel(context.Background())
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
-	s.migrator = &migration.Migrator{Node: s.node, Store: store, Log: s.log, CompareMembers: monitor.CompareNow}
-	s.leases = lessor.NewKeeper(lessor.Config{
-		Node: idleWhileMigrating{leaseNode{s.node}, store}, Store: store,
-		NoLeader: muster.ErrNotLeader, RequestTimeout: cfg.RequestTimeout, Logger: s.log,
-	})
+	s.services = &service.Member{Store: store, Log: log, RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout()}
+	s.services.Context, s.endServices = context.WithCancel(context.Background())
+	s.node = instrumentedNode{node, cb.metrics, s.services}
+	s.services.Node = s.node
+	s.admin = s.newAdmin(network)
+	s.budget = budget.New(cfg.Limits.responseBytes(), log)
+	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
+	leases := lessor.NewKeeper(lessor.Config{Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log})
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,
-		Auth: auth, Leases: migratingLeases{s.leases, store}, MinLeaseTTL: cfg.minLeaseTTL(),
+		Auth: auth, Leases: leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
-		CheckData: s.checkData,
+		CheckData: s.services.CheckData,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(),
 		Budget:     s.budget, Relay: s.relay,
 	}
+	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {
-		s.quota = quota.New(cfg.Limits.QuotaBytes, store)
-		api.Quota = s.quota
+		space = quota.New(cfg.Limits.QuotaBytes, store)
+		api.Quota = space
 	}
+	s.services.Services = s.listServices(leases, space)
 	s.api = etcdapi.New(api)
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
 		Node: s.node, Store: store, Size: store.Size, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
-		DataCompared: monitor.Compared, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords,
+		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords,
 		MusterVersion: muster.Version, EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS
@@ -228,6 +198,7 @@ func newServer(cfg Config, node member, store *kv.Store, cb *callbacks, auth etc
 
 // serve starts all goroutines. It is called once.
 func (s *Server) serve(clients, monitoring []*endpoint) {
+	s.services.Start(&s.callbacks.requests, s.admin) // before any request needs their routes
 	s.ports = listeners(clients)
 	s.listener = listener.Split(listener.Config{
 		Log: s.log, MaxStreams: s.cfg.GRPC.MaxConcurrentStreams, GRPCBytes: &s.grpcBytes, HTTPBytes: &s.httpBytes,
@@ -235,7 +206,8 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	run := func(protocol string, serve func(net.Listener) error, l net.Listener) {
 		s.group.Go(func() {
 			err := serve(l)
-			if err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) && !errors.Is(err, grpc.ErrServerStopped) {
+			closed := errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) || errors.Is(err, grpc.ErrServerStopped)
+			if err != nil && !closed {
 				s.log.Error("no longer serving clients", "protocol", protocol, "err", err)
 			}
 		})
@@ -253,9 +225,7 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	if w := peerPortWarning(s.cfg.Node); w != "" {
 		s.log.Warn(w, "node", s.cfg.Node.Name)
 	}
-	s.startBackground()
 	s.callbacks.server.Store(s)
-	s.leases.Nudge() // the leader may have changed before
 	go s.stopWithNode()
 }
 
@@ -263,15 +233,12 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 // such as a request to leave the cluster, get up to a second to send their responses.
 func (s *Server) stopWithNode() {
 	<-s.node.Done()
-	s.endBackground()
+	s.endServices()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	s.drain(ctx)
-	s.leases.Close()
 	s.group.Wait()
-	if s.tracer != nil {
-		s.tracer.Close()
-	}
+	s.services.Close()
 	s.err = s.node.Err()
 	close(s.done)
 }

@@ -20,8 +20,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcdapi"
@@ -33,7 +35,10 @@ import (
 // patience is how long a test waits for what has to happen: the machine may be busy.
 const patience = 30 * time.Second
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	peerTimeout = patience
+	goleak.VerifyTestMain(m)
+}
 
 // fakeNode is a member that applies at once what it is given.
 type fakeNode struct {
@@ -140,6 +145,13 @@ func (n *fakeNode) Ask(ctx context.Context, to cluster.NodeID, question []byte) 
 	}
 	return n.ask(ctx, to, question)
 }
+
+// Lead calls work once, because the node begins as the leader.
+func (n *fakeNode) Lead(ctx context.Context, work func(context.Context, uint64)) error {
+	work(ctx, n.Status().Term)
+	return ctx.Err()
+}
+
 func (n *fakeNode) Ready(ctx context.Context) error {
 	if n.Status().Leader == 0 {
 		<-ctx.Done()
@@ -218,10 +230,10 @@ func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
 			{Member: cluster.Member{ID: 2, Name: "b", PeerAddr: "h2:2380", Role: cluster.Learner}, Match: 7, Progress: "snapshot", Sent: 10, Total: 20},
 		},
 	}}
-	cb := &callbacks{store: store, metrics: metrics.New(false)}
+	cb := &callbacks{metrics: metrics.New(false)}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
-	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, nil)
+	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, nil, address.NetworkOf(t.Context()))
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {
@@ -362,7 +374,7 @@ func TestWhyAndStatusBeforeMembership(t *testing.T) {
 		*st = cluster.Status{Self: cluster.Member{ID: 1, Name: "a"}, Cluster: "test", Stage: "blank", State: "forming"}
 	})
 	r.node.why = []event.Reason{{Code: "seed_unreachable", Text: "waiting for seed c", WayOut: "start c"}}
-	var why WhyAnswer
+	var why admin.WhyAnswer
 	if code, body := r.do(t, "GET", "/v1/why"); code != 200 || json.Unmarshal([]byte(body), &why) != nil || !slices.Equal(why.Reasons, r.node.why) || why.Stage != "blank" {
 		t.Errorf("why: %d %s", code, body)
 	}
@@ -370,13 +382,14 @@ func TestWhyAndStatusBeforeMembership(t *testing.T) {
 	if code, body := r.do(t, "GET", "/v1/status"); code != 200 || json.Unmarshal([]byte(body), &st) != nil || st.State != "forming" {
 		t.Errorf("status: %d %s", code, body)
 	}
-	var all ClusterStatus
+	var all admin.ClusterStatus
 	if code, body := r.do(t, "GET", "/v1/status?cluster=1"); code != 200 || json.Unmarshal([]byte(body), &all) != nil || len(all.Members) != 0 || all.Stage != "blank" {
 		t.Errorf("cluster status: %d %s", code, body)
 	}
 }
 
-func TestClusterStatusAsksTheOthers(t *testing.T) {
+// The fake node refuses requests between members, as earlier releases do.
+func TestClusterStatusFallsBackToClientPorts(t *testing.T) {
 	leader, follower := newRig(t), newRig(t)
 	gone := loopback.Addrs(t, 1)[0] // nobody listens there
 	members := []cluster.MemberStatus{
@@ -393,7 +406,6 @@ func TestClusterStatusAsksTheOthers(t *testing.T) {
 		st.Members = slices.Clone(members)
 		st.Members[0].Match, st.Members[1].Match, st.Members[2].Match = 12, 10, 4
 	})
-	follower.peerTimeout = patience
 	got := follower.ClusterStatus(t.Context())
 	if got.Leader != 1 || got.LeaderName != "a" || got.Term != 3 || len(got.Members) != 5 {
 		t.Fatalf("%+v", got)
@@ -525,9 +537,10 @@ func TestStopEndsWatches(t *testing.T) {
 }
 
 func TestEventsAreBounded(t *testing.T) {
+	const maxEvents = 512
 	r := newRig(t)
 	for i := range maxEvents + 10 {
-		r.callbacks.events.add(event.Compacted{Index: uint64(i)}, time.Unix(int64(i), 0))
+		r.callbacks.events.Add(event.Compacted{Index: uint64(i)})
 	}
 	var got []struct {
 		Kind, Text string

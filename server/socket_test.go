@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +11,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/address"
 )
 
 // shortDir is a directory whose files may be sockets: their names are at most some
@@ -58,14 +60,12 @@ func TestClientsThroughSockets(t *testing.T) {
 			if err != nil || len(all.Members) != 1 || len(all.Members[0].ClientURLs) != 1 || all.Members[0].ClientURLs[0] != scheme+"://"+file {
 				t.Errorf("%v, %v", all, err)
 			}
-			url, dial := clientURL(s.ClientAddr())
-			web := http.Client{Transport: &http.Transport{DialContext: dial, TLSClientConfig: cfg.TLS, DisableKeepAlives: true}}
-			resp, err := web.Get(url + "/health")
-			if err != nil || resp.StatusCode != http.StatusOK {
-				t.Errorf("over HTTP: %v, %v", resp, err)
+			web, err := s.clientOf(s.Status().Self, address.NetworkOf(ctx))
+			if err != nil {
+				t.Fatal(err)
 			}
-			if err == nil {
-				_ = resp.Body.Close()
+			if _, err := admin.Get[Health](ctx, web, "/health"); err != nil {
+				t.Errorf("over HTTP: %v", err)
 			}
 			if err := s.Close(); err != nil {
 				t.Fatal(err)

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -245,7 +246,7 @@ func TestAutoTLSKeepsItsCertificate(t *testing.T) {
 	}
 }
 
-// A status of the whole cluster is gathered over the client ports.
+// Members of earlier releases tell their status only on the client port.
 func TestMembersAskEachOtherOverTLS(t *testing.T) {
 	ca := testcert.New(t, "ca")
 	use := func(name string, usages ...x509.ExtKeyUsage) func(*Config) {
@@ -264,7 +265,14 @@ func TestMembersAskEachOtherOverTLS(t *testing.T) {
 		c.Node.Name, c.Node.Single, c.Node.JoinOnly = "n2", false, true
 		c.Node.Seeds = []string{first.PeerAddr()}
 	})
-	second.peerTimeout = patience
+	self := first.Status().Self
+	c, err := second.clientOf(self, address.NetworkOf(t.Context()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if st, err := c.Status(t.Context()); err != nil || st.Self.ID != self.ID {
+		t.Errorf("the status from the client port: %+v, %v", st, err)
+	}
 	st := second.ClusterStatus(t.Context())
 	if len(st.Members) != 2 {
 		t.Fatalf("%+v", st)

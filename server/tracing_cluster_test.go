@@ -15,7 +15,7 @@ import (
 func TestTraceOfWriteHasSpansOfOtherMembers(t *testing.T) {
 	c := startCollector(t)
 	on := Tracing{Enabled: true, Address: c.addr}
-	x := startTracedTrio(t, [3]Tracing{on, on, {}})
+	x := startTrioWith(t, func(i int, c *Config) { c.Tracing = [3]Tracing{on, on, {}}[i] })
 	for _, s := range x.servers[:2] {
 		self := s.Status().Self.Name
 		succeeds(t)(dial(t, s.ClientAddr(), nil).Put(withTraceparent(t, traceparent("01")), "k", "v"))

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"net/url"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -35,9 +33,8 @@ after all, start it with an empty data directory.`,
 			return exit.Usagef("--gone is missing: name the nodes that are lost for good")
 		}
 		for _, e := range s.Endpoints {
-			one := *s.Client
-			one.Endpoints = []string{e}
-			if err := (&session{&one, s.output}).change(ctx, "/v1/abandon-genesis?gone="+url.QueryEscape(strings.Join(gone, ",")), nil); err != nil {
+			s.Endpoints = []string{e}
+			if err := s.printDone(s.AbandonGenesis(ctx, gone)); err != nil {
 				return err
 			}
 		}

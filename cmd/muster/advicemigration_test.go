@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/server"
 )
@@ -44,7 +45,7 @@ func TestMigrationAdvice(t *testing.T) {
 	commands := func(words string) (all []string) {
 		t.Helper()
 		eventually(t, words, "why", "--output", "json", "--endpoint", target)
-		var answer server.WhyAnswer
+		var answer admin.WhyAnswer
 		if err := json.Unmarshal([]byte(run(target, "why --output json")), &answer); err != nil {
 			t.Fatal(err)
 		}

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/event"
@@ -305,7 +306,7 @@ func (w *world) why(at string) []event.Reason {
 		w.until(at+" has ended", func() bool { return w.host(at).server.Err() != nil })
 		return w.host(at).server.Why()
 	}
-	var answer server.WhyAnswer
+	var answer admin.WhyAnswer
 	w.check(json.Unmarshal([]byte(out), &answer))
 	return allReasons(answer)
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"net/url"
 
 	"github.com/spf13/cobra"
 )
@@ -20,6 +19,6 @@ effect.`,
 		Example: "  muster approve 10.0.0.4:2380 --user root",
 		Args:    wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
-		return s.change(ctx, "/v1/approve?addr="+url.QueryEscape(args[0]), nil)
+		return s.printDone(s.Approve(ctx, args[0]))
 	})
 }

@@ -24,7 +24,7 @@ To stop a node that remains a member, send SIGTERM to it instead.`,
 		if len(s.Endpoints) > 1 {
 			return exit.Usagef("leave removes one member: --endpoint must have one address, not %q", s.Endpoints)
 		}
-		return s.change(ctx, "/v1/leave"+belowFloorQuery(*belowFloor), nil)
+		return s.printDone(s.Leave(ctx, *belowFloor))
 	})
 	belowFloor = belowFloorFlag(cmd)
 	return cmd
@@ -33,11 +33,4 @@ To stop a node that remains a member, send SIGTERM to it instead.`,
 // belowFloorFlag adds the flag --below-floor to cmd.
 func belowFloorFlag(cmd *cobra.Command) *bool {
 	return cmd.Flags().Bool("below-floor", false, "remove the member even if fewer voters than the minimum are left; a quorum must be left in any case")
-}
-
-func belowFloorQuery(belowFloor bool) string {
-	if belowFloor {
-		return "?below_floor=1"
-	}
-	return ""
 }

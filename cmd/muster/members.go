@@ -26,8 +26,8 @@ func (a *app) membersCommand() *cobra.Command {
 		Short: "List the members of the cluster and their addresses",
 		Args:  noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		var st cluster.Status
-		if err := s.Get(ctx, "/v1/status", &st); err != nil {
+		st, err := s.Status(ctx)
+		if err != nil {
 			return err
 		}
 		if st.ClusterID.IsZero() && !s.json() {

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 )
 
-const migrationPath = "/v1/migration"
+func (s *session) migration() migration.Client { return migration.Client{Admin: &s.Client.Client} }
 
 func (a *app) migrateCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -51,7 +51,7 @@ credentials for etcd in their data directories. Repeat the command to replace th
 		}
 		copied := func(st migration.Status) bool { return *noWait || st.Phase != migration.Copying }
 		st, err := a.changeMigration(ctx, s, migrationChange{
-			body: source,
+			send: func(ctx context.Context) error { return s.migration().Start(ctx, source) },
 			done: copied,
 			hint: "The cluster goes on copying, and etcd is unchanged. Check with `muster migrate status`,\n" +
 				"or give up with `muster migrate abort`.",
@@ -84,8 +84,8 @@ func (a *app) migrateStatusCommand() *cobra.Command {
 	return a.migrationCommand(&cobra.Command{
 		Use: "status", Short: "Show how far the cluster is behind etcd, and whether both agree", Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		var st migration.Status
-		if err := s.Get(ctx, migrationPath, &st); err != nil {
+		st, err := s.migration().Status(ctx)
+		if err != nil {
 			return err
 		}
 		return s.printMigration(st)
@@ -140,7 +140,8 @@ following. Until then the leader continues, even if you interrupt this command.`
 		} else {
 			hint += "\nThis command does not stop etcd's writes."
 		}
-		st, err := a.changeMigration(ctx, s, migrationChange{path: "/finish", body: options, done: settled, deadline: deadline, hint: hint})
+		finish := func(ctx context.Context) error { return s.migration().Finish(ctx, *options) }
+		st, err := a.changeMigration(ctx, s, migrationChange{send: finish, done: settled, deadline: deadline, hint: hint})
 		if err != nil {
 			return err
 		}
@@ -174,7 +175,7 @@ To use the members for something else, start them with empty data directories.`,
 		Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
 		hint := "Check with `muster migrate status`.\n" + disarmHint
-		st, err := a.changeMigration(ctx, s, migrationChange{path: "/abort", done: settled, hint: hint})
+		st, err := a.changeMigration(ctx, s, migrationChange{send: s.migration().Abort, done: settled, hint: hint})
 		if err != nil {
 			return err
 		}
@@ -193,8 +194,7 @@ func settled(st migration.Status) bool {
 
 // migrationChange is a request that changes a migration, and says how to wait for its effect.
 type migrationChange struct {
-	path     string // below migrationPath
-	body     any
+	send     func(context.Context) error
 	done     func(migration.Status) bool
 	deadline time.Time // after which the cluster gives up; zero: never
 	hint     string    // the state that the command leaves if it stops waiting
@@ -212,16 +212,15 @@ func (a *app) changeMigration(ctx context.Context, s *session, c migrationChange
 	endpoints := slices.Clone(s.Endpoints)
 	ctx, cancel := s.Timeout(waiting)
 	defer cancel()
-	if err := s.Post(ctx, migrationPath+c.path, c.body, new(any)); waiting.Err() != nil || exit.CodeOf(err) == exit.Unknown {
+	if err := c.send(ctx); waiting.Err() != nil || exit.CodeOf(err) == exit.Unknown {
 		return unknown(err)
 	} else if err != nil {
 		return migration.Status{}, err
 	}
 	progress := a.newProgress()
 	for working := time.Now(); ; time.Sleep(50 * time.Millisecond) {
-		var st migration.Status
 		ctx, cancel := s.Timeout(waiting)
-		err := s.Get(ctx, migrationPath, &st)
+		st, err := s.migration().Status(ctx)
 		cancel()
 		switch {
 		case err != nil:
@@ -262,9 +261,9 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		if err := cmp.Or(fromErr, toErr, checkSwitch(options)); err != nil {
 			return err
 		}
-		var st migration.Status // Back reports a cluster that does not respond
+		st, err := s.migration().Status(ctx) // Back reports a cluster that does not respond
 		unfinished := []migrationstate.Phase{migration.Copying, migrationstate.Following, migrationstate.Finishing, migrationstate.Aborted}
-		if s.Get(ctx, migrationPath, &st) == nil && slices.Contains(unfinished, st.Phase) {
+		if err == nil && slices.Contains(unfinished, st.Phase) {
 			return errors.New("the migration to muster is not finished, so etcd still has all data; `muster migrate abort` ends it")
 		}
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -285,7 +284,7 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		ctx, cancel = s.Timeout(cmd.Context())
 		defer cancel()
 		if st.Phase != migration.None {
-			if err := s.Post(ctx, migrationPath+"/back", result, new(any)); err != nil {
+			if err := s.migration().NoteReturn(ctx, result); err != nil {
 				fmt.Fprintf(a.err, "warning: `muster migrate status` may not show this move: %v\n", err)
 			}
 		}

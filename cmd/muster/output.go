@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cmd/muster/internal/client"
-	"github.com/musterhq/muster/server"
 )
 
 // output prints the result of a command in the format of the flag --output.
@@ -94,10 +94,9 @@ func (a *app) commandWith(c *client.Client, cmd *cobra.Command, run func(context
 	return cmd
 }
 
-// change requests a change of the cluster, and prints what was done.
-func (s *session) change(ctx context.Context, path string, body any) error {
-	var done server.Done
-	if err := s.Post(ctx, path, body, &done); err != nil {
+// printDone prints what a request has changed, or returns its error.
+func (s *session) printDone(done admin.Done, err error) error {
+	if err != nil {
 		return err
 	}
 	return s.print(done, func(w io.Writer) { fmt.Fprintln(w, done.Done) })

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 
 	"github.com/spf13/cobra"
 
@@ -30,12 +29,8 @@ by commas:
 		Example: "  muster plan\n  muster plan --if 'remove n3'\n  muster plan --if 'fail n1, add eu-west'",
 		Args:    noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		path := "/v1/plan"
-		if assumed != "" {
-			path += "?if=" + url.QueryEscape(assumed)
-		}
-		var plan event.Forecast
-		if err := s.Get(ctx, path, &plan); err != nil {
+		plan, err := s.Plan(ctx, assumed)
+		if err != nil {
 			return err
 		}
 		return s.print(plan, func(w io.Writer) { printPlan(w, plan) })

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
-	"github.com/musterhq/muster/server"
 )
 
 // settings maps each key of [cluster.Policy] to texts that describe its meaning and its
@@ -45,8 +45,8 @@ share them. ` + "`muster policy set`" + ` changes them while the cluster runs.
 ` + settingsHelp(),
 		Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		var p server.PolicyAnswer
-		if err := s.Get(ctx, "/v1/policy", &p); err != nil {
+		p, err := s.Policy(ctx)
+		if err != nil {
 			return err
 		}
 		return s.print(p, func(w io.Writer) {
@@ -81,7 +81,7 @@ without changing anything.
 		if len(args) == 0 {
 			return exit.Usagef("no setting is given: want KEY=VALUE, with one of %s", strings.Join(cluster.PolicyKeys(), ", "))
 		}
-		edit := server.PolicyEdit{Settings: map[string]string{}, Why: because}
+		edit := admin.PolicyEdit{Settings: map[string]string{}, Why: because}
 		for _, arg := range args {
 			key, value, ok := strings.Cut(arg, "=")
 			if _, twice := edit.Settings[key]; !ok || twice {
@@ -89,7 +89,7 @@ without changing anything.
 			}
 			edit.Settings[key] = value
 		}
-		return s.change(ctx, "/v1/policy", edit)
+		return s.printDone(s.SetPolicy(ctx, edit))
 	})
 	cmd.Flags().StringVar(&because, "because", "", "reason for the change, shown in the events of the cluster")
 	return cmd
@@ -109,7 +109,7 @@ New nodes still join as learners, and commands such as ` + "`muster remove`" + `
 		if because == "" {
 			return exit.Usagef("--because is empty: give a reason, for others who find the cluster paused")
 		}
-		return s.change(ctx, "/v1/policy", server.PolicyEdit{Settings: map[string]string{"paused": because}, Why: because})
+		return s.printDone(s.SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"paused": because}, Why: because}))
 	})
 	cmd.Flags().StringVar(&because, "because", "by an operator", "reason, for others who find the cluster paused")
 	return cmd
@@ -121,6 +121,6 @@ func (a *app) resumeCommand() *cobra.Command {
 		Short: "Resume automatic changes of the members after `muster pause`",
 		Args:  noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		return s.change(ctx, "/v1/policy", server.PolicyEdit{Settings: map[string]string{"paused": ""}, Why: "resumed"})
+		return s.printDone(s.SetPolicy(ctx, admin.PolicyEdit{Settings: map[string]string{"paused": ""}, Why: "resumed"}))
 	})
 }

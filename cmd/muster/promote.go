@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"net/url"
 
 	"github.com/spf13/cobra"
 )
@@ -19,6 +18,6 @@ cluster has enough voters, the learner remains ready to vote, and is promoted wh
 another voter is needed.`,
 		Args: wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
-		return s.change(ctx, "/v1/members/"+url.PathEscape(args[0])+"/promote", nil)
+		return s.printDone(s.Promote(ctx, args[0]))
 	})
 }

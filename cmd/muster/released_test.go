@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
@@ -61,23 +62,23 @@ func TestReleasedInterface(t *testing.T) {
 // jsonOutputs maps commands and paths with JSON output to a value of the output's type.
 // Where a command or path prints a map, test/process looks at the output.
 var jsonOutputs = map[string]any{
-	"muster status":            server.ClusterStatus{},
+	"muster status":            admin.ClusterStatus{},
 	"muster members":           []memberRow{},
-	"muster why":               server.WhyAnswer{},
+	"muster why":               admin.WhyAnswer{},
 	"muster plan":              event.Forecast{},
-	"muster policy":            server.PolicyAnswer{},
+	"muster policy":            admin.PolicyAnswer{},
 	"muster version":           server.Versions{},
 	"muster get":               getAnswer{},
 	"muster recover inspect":   result(muster.Inspect),
 	"muster recover force-new": result(muster.ForceNew),
 	"muster restore":           result(server.Restore),
 	"muster snapshot status":   result(server.InspectSnapshot),
-	"what changes a cluster":   server.Done{},
-	"errors over HTTP":         server.Error{},
+	"what changes a cluster":   admin.Done{},
+	"errors over HTTP":         admin.Error{},
 	"GET /health":              server.Health{},
 	"GET /v1/status":           cluster.Status{},
-	"GET /v1/events":           []server.Recorded{},
-	"POST /v1/policy":          server.PolicyEdit{},
+	"GET /v1/events":           []admin.Recorded{},
+	"POST /v1/policy":          admin.PolicyEdit{},
 }
 
 // result returns a zero value of a function's first result.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"net/url"
 
 	"github.com/spf13/cobra"
 )
@@ -23,7 +22,7 @@ an empty data directory.
 ` + "`muster plan --if 'remove NAME'`" + ` shows what would happen.`,
 		Args: wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
-		return s.change(ctx, "/v1/members/"+url.PathEscape(args[0])+"/remove"+belowFloorQuery(*belowFloor), nil)
+		return s.printDone(s.Remove(ctx, args[0], *belowFloor))
 	})
 	belowFloor = belowFloorFlag(cmd)
 	return cmd

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server"
 )
 
 func (a *app) statusCommand() *cobra.Command {
@@ -21,8 +21,8 @@ func (a *app) statusCommand() *cobra.Command {
 		Short: "Show the members of the cluster, the leader, and how up to date each member is",
 		Args:  noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		var st server.ClusterStatus
-		if err := s.Get(ctx, "/v1/status?cluster=1", &st); err != nil {
+		st, err := s.ClusterStatus(ctx)
+		if err != nil {
 			return err
 		}
 		if st.ClusterID.IsZero() && !s.json() {
@@ -32,7 +32,7 @@ func (a *app) statusCommand() *cobra.Command {
 	})
 }
 
-func printStatus(w io.Writer, st server.ClusterStatus) {
+func printStatus(w io.Writer, st admin.ClusterStatus) {
 	leader := "none"
 	if st.Leader != 0 {
 		leader = fmt.Sprintf("%s (%s)", st.LeaderName, st.Leader)
@@ -48,7 +48,7 @@ func printStatus(w io.Writer, st server.ClusterStatus) {
 		fmt.Fprintf(w, "automatic changes of the members are paused: %s\n", st.Paused)
 	}
 	fmt.Fprintln(w)
-	slices.SortStableFunc(st.Members, func(a, b server.MemberLine) int {
+	slices.SortStableFunc(st.Members, func(a, b admin.MemberLine) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Replaces, b.Replaces))
 	})
 	byID := map[cluster.NodeID]cluster.Member{}
@@ -76,7 +76,7 @@ func printStatus(w io.Writer, st server.ClusterStatus) {
 }
 
 // memberNotes returns the last column of the table: what is unusual about a member.
-func memberNotes(m server.MemberLine, replacement string) string {
+func memberNotes(m admin.MemberLine, replacement string) string {
 	var notes []string
 	if replacement != "" {
 		notes = append(notes, replacement)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/server"
 )
 
@@ -78,9 +79,10 @@ func (a *app) versionCommand() *cobra.Command {
 			build
 		}
 		v.Muster, v.Server = muster.Version, server.EtcdVersion
+		var err error
 		if !cmd.Flags().Changed("endpoint") {
 			v.build = currentBuild()
-		} else if err := s.Get(ctx, "/version", &v.Versions); err != nil {
+		} else if v.Versions, err = admin.Get[server.Versions](ctx, &s.Client.Client, "/version"); err != nil {
 			return err
 		}
 		return s.print(v, func(w io.Writer) {

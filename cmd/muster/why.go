@@ -5,8 +5,6 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
-
-	"github.com/musterhq/muster/server"
 )
 
 func (a *app) whyCommand() *cobra.Command {
@@ -20,8 +18,8 @@ func (a *app) whyCommand() *cobra.Command {
 // explainNode prints what a node is waiting for, as `muster why` does. `muster status` and
 // `muster members` also call it if the node belongs to no cluster.
 func explainNode(ctx context.Context, s *session) error {
-	var why server.WhyAnswer
-	if err := s.Get(ctx, "/v1/why?cluster=1", &why); err != nil {
+	why, err := s.Why(ctx)
+	if err != nil {
 		return err
 	}
 	return s.print(why, func(w io.Writer) { printWhy(w, s.Endpoints[0], why) })

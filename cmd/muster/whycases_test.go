@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -84,14 +84,14 @@ var whyCases = []whyCase{
 	{"removed_knocks", "the same, at another member: the removed one still knocks", removedKnocks},
 }
 
-func waitingForSeed(t *testing.T) server.WhyAnswer {
+func waitingForSeed(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{})
 	c.Start("n1", "n2")
 	time.Sleep(time.Minute)
 	return askFor(t, c, "n1", "seed_unreachable")
 }
 
-func seedsDiffer(t *testing.T) server.WhyAnswer {
+func seedsDiffer(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{Config: func(name string, c *muster.Config) {
 		if name == "n2" {
 			c.Seeds = []string{mustertest.Addr("n1"), mustertest.Addr("n2"), mustertest.Addr("n4")}
@@ -101,7 +101,7 @@ func seedsDiffer(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "seeds_differ")
 }
 
-func clusterNameDiffers(t *testing.T) server.WhyAnswer {
+func clusterNameDiffers(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{Config: func(name string, c *muster.Config) {
 		if name == "n2" {
 			c.Cluster = "other"
@@ -111,21 +111,21 @@ func clusterNameDiffers(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "cluster_name_differs")
 }
 
-func versionDiffers(t *testing.T) server.WhyAnswer {
+func versionDiffers(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{})
 	newStranger(t, c, "n3", func(h *wire.Hello) { h.Protocol = 99 })
 	c.Start("n1", "n2")
 	return askFor(t, c, "n1", "version_differs")
 }
 
-func joinNobodyThere(t *testing.T) server.WhyAnswer {
+func joinNobodyThere(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{})
 	c.Start("n9")
 	time.Sleep(time.Minute)
 	return askFor(t, c, "n9", "no_cluster_found")
 }
 
-func joinWithoutLeader(t *testing.T) server.WhyAnswer {
+func joinWithoutLeader(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Crash("n2", "n3")
 	time.Sleep(5 * time.Second)
@@ -134,7 +134,7 @@ func joinWithoutLeader(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n9", "join_pending")
 }
 
-func joinRefused(t *testing.T) server.WhyAnswer {
+func joinRefused(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{Config: func(name string, c *muster.Config) {
 		if name == "n9" {
 			c.Name = "n2"
@@ -144,19 +144,19 @@ func joinRefused(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n9", "join_refused")
 }
 
-func joinQueued(t *testing.T) server.WhyAnswer {
+func joinQueued(t *testing.T) admin.WhyAnswer {
 	a := askFor(t, crowd(t), "j4", "rate_limited")
 	a.Reasons[0].Addr = mustertest.Addr("n1") // whichever member it asked last
 	return a
 }
 
-func joinsWait(t *testing.T) server.WhyAnswer {
+func joinsWait(t *testing.T) admin.WhyAnswer {
 	a := askFor(t, crowd(t), "n1", "joins_wait")
 	return only(a, func(r event.Reason) bool { return r.Code == "joins_wait" }) // the rest is about those that don't show up
 }
 
 // learnerLagging: n2 was away while much was written, and its link is slow.
-func learnerLagging(t *testing.T) server.WhyAnswer {
+func learnerLagging(t *testing.T) admin.WhyAnswer {
 	wall := newFirewall()
 	c := led(t, mustertest.Options{Founders: 1, Config: func(name string, c *muster.Config) {
 		c.HeartbeatInterval, c.ElectionTimeout = 100*time.Millisecond, 10*time.Second
@@ -169,7 +169,7 @@ func learnerLagging(t *testing.T) server.WhyAnswer {
 	c.Start("n3")
 	time.Sleep(30 * time.Second)
 	c.Start("n2")
-	var a server.WhyAnswer
+	var a admin.WhyAnswer
 	c.Until(t.Context(), "it says when n2 is there", func() bool {
 		a = ask(t, c.Member("n1"))
 		others := slices.ContainsFunc(a.Survey.Members, func(m event.Witness) bool { return len(m.Reasons) > 0 || m.Err != "" })
@@ -180,7 +180,7 @@ func learnerLagging(t *testing.T) server.WhyAnswer {
 	return a
 }
 
-func learnerUnstable(t *testing.T) server.WhyAnswer {
+func learnerUnstable(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{Founders: 1})
 	c.Join(t.Context(), "n2")
 	for range 3 {
@@ -198,7 +198,7 @@ func learnerUnstable(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "not_stable", "needs_pair")
 }
 
-func quorumMargin(t *testing.T) server.WhyAnswer {
+func quorumMargin(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Crash("n3")
 	time.Sleep(2 * time.Second)
@@ -208,7 +208,7 @@ func quorumMargin(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n2", "would_lose_quorum")
 }
 
-func needsMember(t *testing.T) server.WhyAnswer {
+func needsMember(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{Founders: 1})
 	c.Join(t.Context(), "n2")
 	time.Sleep(5 * time.Second)
@@ -225,22 +225,22 @@ func snapshotUnderWay(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func snapshotSending(t *testing.T) server.WhyAnswer {
+func snapshotSending(t *testing.T) admin.WhyAnswer {
 	return askFor(t, snapshotUnderWay(t), "n1", "snapshot_sending")
 }
 
-func snapshotReceiving(t *testing.T) server.WhyAnswer {
+func snapshotReceiving(t *testing.T) admin.WhyAnswer {
 	return askFor(t, snapshotUnderWay(t), "n4", "snapshot_receiving")
 }
 
-func memberUnreachable(t *testing.T) server.WhyAnswer {
+func memberUnreachable(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Crash("n3")
 	time.Sleep(10 * time.Second)
 	return askFor(t, c, "n2", "peer_unreachable", "voter_silent")
 }
 
-func oneWayLink(t *testing.T) server.WhyAnswer {
+func oneWayLink(t *testing.T) admin.WhyAnswer {
 	wall := newFirewall()
 	c := led(t, mustertest.Options{Config: wall.config})
 	wall.close(c, "n2", "n3")
@@ -248,7 +248,7 @@ func oneWayLink(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "one_way_link")
 }
 
-func linkDown(t *testing.T) server.WhyAnswer {
+func linkDown(t *testing.T) admin.WhyAnswer {
 	wall := newFirewall()
 	c := led(t, mustertest.Options{Config: wall.config})
 	wall.close(c, "n2", "n3")
@@ -257,7 +257,7 @@ func linkDown(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "link_down")
 }
 
-func noQuorum(t *testing.T) server.WhyAnswer {
+func noQuorum(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Crash("n2", "n3")
 	time.Sleep(10 * time.Second)
@@ -265,7 +265,7 @@ func noQuorum(t *testing.T) server.WhyAnswer {
 }
 
 // noLeaderVotes: n3 asks n2 for its vote, and n2's answer doesn't get back.
-func noLeaderVotes(t *testing.T) server.WhyAnswer {
+func noLeaderVotes(t *testing.T) admin.WhyAnswer {
 	wall := newFirewall()
 	c := led(t, mustertest.Options{Config: wall.config})
 	wall.close(c, "n2", "n3")
@@ -275,7 +275,7 @@ func noLeaderVotes(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n3", "no_leader", "one_way_link", "no_quorum_reachable")
 }
 
-func leaderNotHeard(t *testing.T) server.WhyAnswer {
+func leaderNotHeard(t *testing.T) admin.WhyAnswer {
 	wall := newFirewall()
 	c := led(t, mustertest.Options{Config: wall.config})
 	wall.close(c, "n1", "n3")
@@ -284,12 +284,12 @@ func leaderNotHeard(t *testing.T) server.WhyAnswer {
 	return only(a, func(r event.Reason) bool { return r.Code != "voter_silent" }) // it comes and goes with each time that n3 asks
 }
 
-func voteSplit(t *testing.T) server.WhyAnswer {
+func voteSplit(t *testing.T) admin.WhyAnswer {
 	return splitVotes(t, led(t, mustertest.Options{Founders: 2}))
 }
 
 // splitVotes causes elections until the two voters of c campaign at the same moment.
-func splitVotes(t *testing.T, c *mustertest.Cluster) server.WhyAnswer {
+func splitVotes(t *testing.T, c *mustertest.Cluster) admin.WhyAnswer {
 	says := func(rs []event.Reason, words ...string) bool {
 		return slices.ContainsFunc(rs, func(r event.Reason) bool {
 			return r.Code == "no_leader" && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(r.Text, w) })
@@ -312,7 +312,7 @@ func splitVotes(t *testing.T, c *mustertest.Cluster) server.WhyAnswer {
 		}
 	}
 	t.Fatal("the votes were never split")
-	return server.WhyAnswer{}
+	return admin.WhyAnswer{}
 }
 
 // renamed is a cluster of which n3 came back with another cluster name.
@@ -330,15 +330,15 @@ func renamed(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func peerRefuses(t *testing.T) server.WhyAnswer {
+func peerRefuses(t *testing.T) admin.WhyAnswer {
 	return askFor(t, renamed(t), "n3", "peer_refuses")
 }
 
-func peerRefused(t *testing.T) server.WhyAnswer {
+func peerRefused(t *testing.T) admin.WhyAnswer {
 	return askFor(t, renamed(t), "n1", "peer_refuses")
 }
 
-func strangerRefused(t *testing.T) server.WhyAnswer {
+func strangerRefused(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	s := newStranger(t, c, "x1", func(h *wire.Hello) { h.ClusterID, h.Stage = cluster.ClusterID{0: 9}, wire.InCluster })
 	s.tr.SetPeers(map[cluster.NodeID]string{c.Member("n1").Status().Self.ID: mustertest.Addr("n1")})
@@ -346,7 +346,7 @@ func strangerRefused(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "conflict_two_clusters")
 }
 
-func otherNodeThere(t *testing.T) server.WhyAnswer {
+func otherNodeThere(t *testing.T) admin.WhyAnswer {
 	other := false
 	c := led(t, mustertest.Options{Config: func(name string, c *muster.Config) {
 		if name == "n3" && other {
@@ -361,7 +361,7 @@ func otherNodeThere(t *testing.T) server.WhyAnswer {
 	return askFor(t, c, "n1", "other_node_there")
 }
 
-func rolledBack(t *testing.T) server.WhyAnswer {
+func rolledBack(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Crash("n3")
 	image := c.Backup("n3")
@@ -376,7 +376,7 @@ func rolledBack(t *testing.T) server.WhyAnswer {
 	return a
 }
 
-func diskLow(t *testing.T) server.WhyAnswer {
+func diskLow(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{Config: func(name string, c *muster.Config) {
 		c.DiskSpace = func() (int64, int64, error) { return 500 << 20, 100 << 30, nil }
 		if name != "n2" {
@@ -413,7 +413,7 @@ func failing(t *testing.T, err error) *mustertest.Cluster {
 	return c
 }
 
-func diskFull(t *testing.T) server.WhyAnswer {
+func diskFull(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{Machine: func(name string) statemachine.Machine {
 		if name == "n2" {
 			return machineOnFullDisk{new(mustertest.Journal)}
@@ -432,7 +432,7 @@ func (machineOnFullDisk) WaitsForRoom() error {
 
 func (machineOnFullDisk) Interrupt() {}
 
-func diskFailed(t *testing.T) server.WhyAnswer {
+func diskFailed(t *testing.T) admin.WhyAnswer {
 	c := failing(t, fmt.Errorf("%w: sync /data/n2/log/0000000000000003.log: %w", raftlog.ErrFailed, syscall.EIO))
 	return askFor(t, c, "n2", "disk_failed")
 }
@@ -455,11 +455,11 @@ func oneRemoved(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func nodeRemoved(t *testing.T) server.WhyAnswer {
+func nodeRemoved(t *testing.T) admin.WhyAnswer {
 	return askFor(t, oneRemoved(t), "n4", "removed")
 }
 
-func removedKnocks(t *testing.T) server.WhyAnswer {
+func removedKnocks(t *testing.T) admin.WhyAnswer {
 	c := oneRemoved(t)
 	return askFor(t, c, "n1", "removed_knocks")
 }

@@ -10,11 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server"
 )
 
 // commandCases are what other commands show where something is held back, and
@@ -99,7 +99,7 @@ func (o *operator) done(err error, text string) {
 }
 
 func (o *operator) why(name string) {
-	answer := server.Explain(o.t.Context(), o.at(name, "why").Node, true)
+	answer := admin.Explain(o.t.Context(), o.at(name, "why").Node, true)
 	tidy(&answer)
 	printWhy(&o.out, name+":2379", answer)
 }

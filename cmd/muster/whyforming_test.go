@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/formation"
@@ -18,13 +19,12 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server"
 )
 
 // Screens of nodes that are in no cluster, beyond those of seeds that don't
 // answer or don't fit.
 
-func expectDiffers(t *testing.T) server.WhyAnswer {
+func expectDiffers(t *testing.T) admin.WhyAnswer {
 	c := mustertest.New(t, mustertest.Options{Config: func(name string, c *muster.Config) {
 		c.Expect = 2
 		if name == "n3" {
@@ -42,14 +42,14 @@ func meeting(t *testing.T, nodes, expect int) *mustertest.Cluster {
 	return mustertest.New(t, mustertest.Options{Founders: nodes, Config: func(_ string, c *muster.Config) { c.Expect = expect }})
 }
 
-func tooManyEligible(t *testing.T) server.WhyAnswer {
+func tooManyEligible(t *testing.T) admin.WhyAnswer {
 	c := meeting(t, 6, 3)
 	c.Start()
 	time.Sleep(time.Minute)
 	return askFor(t, c, "n1", "too_many_eligible")
 }
 
-func tooFewEligible(t *testing.T) server.WhyAnswer {
+func tooFewEligible(t *testing.T) admin.WhyAnswer {
 	c := meeting(t, 3, 3)
 	c.Start("n1", "n2")
 	time.Sleep(time.Minute)
@@ -70,10 +70,10 @@ func twoClusters(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func twoClustersBlank(t *testing.T) server.WhyAnswer {
+func twoClustersBlank(t *testing.T) admin.WhyAnswer {
 	c := twoClusters(t)
 	c.Start("n5")
-	var a server.WhyAnswer
+	var a admin.WhyAnswer
 	c.Until(t.Context(), "n5 names all four", func() bool {
 		a = ask(t, c.Member("n5"))
 		return len(a.Reasons) == 1 && a.Reasons[0].Code == "conflict_two_clusters" && !slices.ContainsFunc([]string{"n1", "n2", "n3", "n4"},
@@ -82,7 +82,7 @@ func twoClustersBlank(t *testing.T) server.WhyAnswer {
 	return a
 }
 
-func twoClustersMember(t *testing.T) server.WhyAnswer {
+func twoClustersMember(t *testing.T) admin.WhyAnswer {
 	c := twoClusters(t)
 	n1 := c.Member("n1").Status().Self.ID
 	c.Until(t.Context(), "n1 leads", func() bool {
@@ -94,7 +94,7 @@ func twoClustersMember(t *testing.T) server.WhyAnswer {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	var a server.WhyAnswer
+	var a admin.WhyAnswer
 	c.Until(ctx, "n1 names both", func() bool {
 		a = ask(t, c.Member("n1"))
 		names := func(rs []event.Reason) bool {
@@ -142,7 +142,7 @@ func oneAccepted(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func acceptedBlocks(t *testing.T) server.WhyAnswer {
+func acceptedBlocks(t *testing.T) admin.WhyAnswer {
 	return askFor(t, oneAccepted(t), "n1", "accepted_genesis_blocks")
 }
 
@@ -174,12 +174,12 @@ func discovering(t *testing.T, b *board) *mustertest.Cluster {
 	return c
 }
 
-func discoveryFailed(t *testing.T) server.WhyAnswer {
+func discoveryFailed(t *testing.T) admin.WhyAnswer {
 	c := discovering(t, &board{err: errors.New("lookup muster.example: no such host")})
 	return askFor(t, c, "n1", "discovery_failed")
 }
 
-func discoveryFoundNothing(t *testing.T) server.WhyAnswer {
+func discoveryFoundNothing(t *testing.T) admin.WhyAnswer {
 	c := discovering(t, &board{addrs: []string{mustertest.Addr("n1")}})
 	return askFor(t, c, "n1", "discovery_found_nothing")
 }
@@ -203,6 +203,6 @@ func allWiped(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func pinned(t *testing.T) server.WhyAnswer { return askFor(t, allWiped(t), "n2", "pinned") }
+func pinned(t *testing.T) admin.WhyAnswer { return askFor(t, allWiped(t), "n2", "pinned") }
 
-func seedPinned(t *testing.T) server.WhyAnswer { return askFor(t, allWiped(t), "n1", "seed_pinned") }
+func seedPinned(t *testing.T) admin.WhyAnswer { return askFor(t, allWiped(t), "n1", "seed_pinned") }

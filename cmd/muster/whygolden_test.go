@@ -14,9 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server"
 )
 
 // The files in testdata/why are what operators read: for each thing that a node
@@ -34,7 +34,7 @@ const goldenDir = "testdata/why"
 type whyCase struct {
 	name  string // of the file
 	about string // one line
-	tell  func(t *testing.T) server.WhyAnswer
+	tell  func(t *testing.T) admin.WhyAnswer
 }
 
 // TestWhyScreens compares each screen with its file.
@@ -102,7 +102,7 @@ func TestWhyFiles(t *testing.T) {
 	}
 }
 
-func allReasons(a server.WhyAnswer) []event.Reason {
+func allReasons(a admin.WhyAnswer) []event.Reason {
 	out := slices.Concat(a.Reasons, a.LeaderReasons)
 	if a.Survey != nil {
 		out = append(out, a.Survey.Reasons...)
@@ -114,7 +114,7 @@ func allReasons(a server.WhyAnswer) []event.Reason {
 }
 
 // whyScreen is what both outputs show, without what differs from run to run.
-func whyScreen(t *testing.T, a server.WhyAnswer) string {
+func whyScreen(t *testing.T, a admin.WhyAnswer) string {
 	var b bytes.Buffer
 	endpoint := a.Node + ":2379"
 	fmt.Fprintf(&b, "$ muster why --endpoint %s\n", endpoint)
@@ -129,7 +129,7 @@ func whyScreen(t *testing.T, a server.WhyAnswer) string {
 
 // tidy puts reasons into an order that doesn't depend on identities, and leaves
 // out the tables that the survey's reasons are made of.
-func tidy(a *server.WhyAnswer) {
+func tidy(a *admin.WhyAnswer) {
 	sort := func(rs []event.Reason) []event.Reason {
 		return slices.SortedStableFunc(slices.Values(rs), func(x, y event.Reason) int { return strings.Compare(x.Code+x.Text, y.Code+y.Text) })
 	}
@@ -156,7 +156,7 @@ func tidy(a *server.WhyAnswer) {
 	}
 }
 
-func allReasonsOf(a *server.WhyAnswer) (out []*event.Reason) {
+func allReasonsOf(a *admin.WhyAnswer) (out []*event.Reason) {
 	add := func(rs []event.Reason) {
 		for i := range rs {
 			out = append(out, &rs[i])
@@ -229,15 +229,15 @@ func compare(t *testing.T, file, about, got string) {
 }
 
 // ask is `muster why` at a member.
-func ask(t *testing.T, m *mustertest.Member) server.WhyAnswer {
+func ask(t *testing.T, m *mustertest.Member) admin.WhyAnswer {
 	t.Helper()
-	return server.Explain(t.Context(), m.Node, true)
+	return admin.Explain(t.Context(), m.Node, true)
 }
 
 // askFor asks a member until its screen has reasons of all those codes.
-func askFor(t *testing.T, c *mustertest.Cluster, name string, codes ...string) server.WhyAnswer {
+func askFor(t *testing.T, c *mustertest.Cluster, name string, codes ...string) admin.WhyAnswer {
 	t.Helper()
-	var a server.WhyAnswer
+	var a admin.WhyAnswer
 	c.Until(t.Context(), fmt.Sprintf("%s says %v", name, codes), func() bool {
 		a = ask(t, c.Member(name))
 		for _, code := range codes {
@@ -288,7 +288,7 @@ func write(t *testing.T, m *mustertest.Member, n, size int) {
 }
 
 // only leaves out what a case is not about.
-func only(a server.WhyAnswer, keep func(event.Reason) bool) server.WhyAnswer {
+func only(a admin.WhyAnswer, keep func(event.Reason) bool) admin.WhyAnswer {
 	drop := func(rs []event.Reason) []event.Reason {
 		return slices.DeleteFunc(slices.Clone(rs), func(r event.Reason) bool { return !keep(r) })
 	}

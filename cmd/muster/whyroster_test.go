@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server"
 )
 
 // Screens about who votes, who leads and who is removed.
@@ -48,17 +48,17 @@ func announcedPair(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func announcedScreen(t *testing.T) server.WhyAnswer {
+func announcedScreen(t *testing.T) admin.WhyAnswer {
 	return askFor(t, announcedPair(t), "n1", "announced", "announced_learner")
 }
 
-func pausedScreen(t *testing.T) server.WhyAnswer {
+func pausedScreen(t *testing.T) admin.WhyAnswer {
 	return askFor(t, pausedPair(t), "n2", "paused", "held_by_pause")
 }
 
 // keptForFloor: four have founded, where three voters would do. n4 is the one too
 // many, since it shares its zone with the leader.
-func keptForFloor(t *testing.T) server.WhyAnswer {
+func keptForFloor(t *testing.T) admin.WhyAnswer {
 	opt := zoned(map[string]string{"n1": "east", "n4": "east"})
 	opt.Founders = 4
 	inZone := opt.Config
@@ -69,7 +69,7 @@ func keptForFloor(t *testing.T) server.WhyAnswer {
 	return askFor(t, led(t, opt), "n1", "kept_for_floor")
 }
 
-func zoneHasHalf(t *testing.T) server.WhyAnswer {
+func zoneHasHalf(t *testing.T) admin.WhyAnswer {
 	return askFor(t, led(t, zoned(map[string]string{"n1": "east", "n2": "east", "n3": "west"})), "n1", "zone_has_half")
 }
 
@@ -83,12 +83,12 @@ func spreadHeld(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func spreadQuorum(t *testing.T) server.WhyAnswer {
+func spreadQuorum(t *testing.T) admin.WhyAnswer {
 	return askFor(t, spreadHeld(t), "n1", "spread_would_lose_quorum")
 }
 
 // removalWaits: the standby n4 has been gone for long, and then n3 is as well.
-func removalWaits(t *testing.T) server.WhyAnswer {
+func removalWaits(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Join(t.Context(), "n4")
 	time.Sleep(5 * time.Second)
@@ -110,11 +110,11 @@ func wipedPair(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func voterWiped(t *testing.T) server.WhyAnswer {
+func voterWiped(t *testing.T) admin.WhyAnswer {
 	return askFor(t, wipedPair(t), "n1", "voter_wiped")
 }
 
-func leaderZoneWaits(t *testing.T) server.WhyAnswer {
+func leaderZoneWaits(t *testing.T) admin.WhyAnswer {
 	c := led(t, zoned(map[string]string{"n1": "east", "n2": "west", "n3": "north"}))
 	c.Crash("n2")
 	time.Sleep(2 * time.Second)
@@ -123,7 +123,7 @@ func leaderZoneWaits(t *testing.T) server.WhyAnswer {
 }
 
 // silentStandby: n3 is down, and n4 is on standby.
-func silentStandby(t *testing.T) server.WhyAnswer {
+func silentStandby(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	c.Join(t.Context(), "n4")
 	time.Sleep(5 * time.Second)
@@ -133,7 +133,7 @@ func silentStandby(t *testing.T) server.WhyAnswer {
 }
 
 // peerJoining: a node was let in, and has not heard of it.
-func peerJoining(t *testing.T) server.WhyAnswer {
+func peerJoining(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	s := newStranger(t, c, "n4", nil)
 	letIn(t, c, s)

@@ -8,15 +8,15 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server"
 )
 
 // printWhy prints the output of `muster why`: what this node, its leader and the other
 // members are waiting for, and then the connection problems between members. It omits
 // duplicates.
-func printWhy(w io.Writer, endpoint string, why server.WhyAnswer) {
+func printWhy(w io.Writer, endpoint string, why admin.WhyAnswer) {
 	who := cmp.Or(why.Node, why.ID.String())
 	switch {
 	case why.Stage == "removed":
@@ -51,7 +51,7 @@ type section struct {
 const ownTitle = "This node says:"
 
 // whySections returns the sections to print, without empty ones.
-func whySections(why server.WhyAnswer) []section {
+func whySections(why admin.WhyAnswer) []section {
 	var out []section
 	var printed, links []event.Reason
 	add := func(title string, owner cluster.NodeID, reasons, links []event.Reason) {
@@ -125,7 +125,7 @@ var explainsSilence = []string{
 
 // notAsked returns a line that names the members that did not respond, or "". A member is
 // omitted if the rest of the output already explains its silence.
-func notAsked(why server.WhyAnswer) string {
+func notAsked(why admin.WhyAnswer) string {
 	if why.Survey == nil {
 		if why.LeaderErr != "" {
 			return fmt.Sprintf("The leader, %s, could not be asked: %s", why.Leader, why.LeaderErr)

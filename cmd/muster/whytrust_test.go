@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
-	"github.com/musterhq/muster/server"
 )
 
 // Screens of clocks, certificates, tokens, and of a cluster that was re-formed.
@@ -21,7 +21,7 @@ func letIn(t *testing.T, c *mustertest.Cluster, s *stranger) {
 }
 
 // clockSkew: n4 is no more than a clock, three seconds ahead.
-func clockSkew(t *testing.T) server.WhyAnswer {
+func clockSkew(t *testing.T) admin.WhyAnswer {
 	c := led(t, mustertest.Options{})
 	id := c.Member("n1").Status().ClusterID
 	s := newStranger(t, c, "n4", func(h *wire.Hello) {
@@ -29,7 +29,7 @@ func clockSkew(t *testing.T) server.WhyAnswer {
 	})
 	letIn(t, c, s)
 	about := func(r event.Reason) bool { return r.Code == "clock_skew" }
-	var a server.WhyAnswer
+	var a admin.WhyAnswer
 	c.Until(t.Context(), "all three say so", func() bool {
 		a = only(ask(t, c.Member("n1")), about)
 		return len(a.Reasons) == 1 && len(a.Survey.Members) == 2 && len(a.Survey.Members[0].Reasons) == 1 && len(a.Survey.Members[1].Reasons) == 1
@@ -69,11 +69,11 @@ func oneExpired(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func tlsExpiredOwn(t *testing.T) server.WhyAnswer {
+func tlsExpiredOwn(t *testing.T) admin.WhyAnswer {
 	return askFor(t, oneExpired(t), "n3", "tls_certificate_expired")
 }
 
-func tlsExpired(t *testing.T) server.WhyAnswer {
+func tlsExpired(t *testing.T) admin.WhyAnswer {
 	return askFor(t, oneExpired(t), "n1", "tls_certificate_expired")
 }
 
@@ -85,11 +85,11 @@ func onePlain(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func tlsExpectedPlain(t *testing.T) server.WhyAnswer {
+func tlsExpectedPlain(t *testing.T) admin.WhyAnswer {
 	return askFor(t, onePlain(t), "n4", "tls_expected")
 }
 
-func tlsExpected(t *testing.T) server.WhyAnswer {
+func tlsExpected(t *testing.T) admin.WhyAnswer {
 	return askFor(t, onePlain(t), "n1", "tls_expected")
 }
 
@@ -105,12 +105,12 @@ func noToken(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func tokenMissing(t *testing.T) server.WhyAnswer {
+func tokenMissing(t *testing.T) admin.WhyAnswer {
 	a := ask(t, noToken(t).Member("n4"))
 	return a
 }
 
-func tokenRefused(t *testing.T) server.WhyAnswer {
+func tokenRefused(t *testing.T) admin.WhyAnswer {
 	return askFor(t, noToken(t), "n1", "peer_refused")
 }
 
@@ -128,10 +128,10 @@ func reformed(t *testing.T) *mustertest.Cluster {
 	return c
 }
 
-func oldGeneration(t *testing.T) server.WhyAnswer {
+func oldGeneration(t *testing.T) admin.WhyAnswer {
 	return ask(t, reformed(t).Member("n2"))
 }
 
-func oldGenerationKnocks(t *testing.T) server.WhyAnswer {
+func oldGenerationKnocks(t *testing.T) admin.WhyAnswer {
 	return askFor(t, reformed(t), "n1", "peer_refused")
 }

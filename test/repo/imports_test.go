@@ -11,7 +11,7 @@ const (
 	// small are packages that know nothing of muster.
 	small = "internal/address internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
-	public = ". cluster event statemachine discovery pki "
+	public = ". admin cluster event statemachine discovery pki "
 	// formats are the files and requests that kv and the server both read.
 	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/migrationstate internal/etcd/keyrange "
 	// files is access to the disk, which knows nothing of Raft.
@@ -37,6 +37,7 @@ var allowed = map[string]string{
 	"internal/node":     small + "cluster event statemachine discovery internal/core internal/diagnose internal/network internal/storage",
 	"internal/repair":   "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
 	".":                 small + public + "internal/core internal/diagnose internal/network internal/node internal/repair internal/storage",
+	"admin":             small + public + "internal/diagnose",
 	"mustertest":        public + "internal/network/transport",
 	"examples":          public,
 	"internal/testkit":  public + "kv internal",

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -18,11 +19,11 @@ const rootName = "root"
 
 var errAuthPending = status.Error(codes.Unavailable, "muster: this member has not enabled authentication yet; `muster why` shows what it waits for")
 
-// EnableAuth enables authentication with [Authentication.RootPassword], unless it is
-// enabled already. It retries until it succeeds or ctx ends. It must be called only once,
-// but several members may call it at the same time.
+// EnableAuth enables authentication with [Authentication.RootPassword], unless that is empty or
+// authentication is enabled already. It retries until it succeeds or ctx ends. It must be called
+// only once, but several members may call it at the same time.
 func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
-	for s.cfg.Ready(ctx) == nil {
+	for s.cfg.Auth.RootPassword != "" && s.cfg.Ready(ctx) == nil {
 		err := s.tryEnableAuth(ctx)
 		if auth := s.cfg.Store.Auth(); auth.Enabled() { // perhaps by another member
 			close(s.authEnabled)
@@ -32,10 +33,8 @@ func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
 			return
 		}
 		log.Warn("can't enable authentication yet; clients are refused", "err", err)
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Second) != nil {
 			return
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -4,13 +4,13 @@ import (
 	"math"
 	"runtime"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/listener"
@@ -29,8 +29,8 @@ type Source struct {
 	// WaitingForPasswords describes the requests that wait for a password to be hashed.
 	WaitingForPasswords func() budget.Waiting
 
-	// DataCompared returns when the keys were last compared with another member's, or the zero time.
-	DataCompared func() time.Time
+	// Gauges reports the metrics of the server's services.
+	Gauges func(service.Gauge)
 
 	MusterVersion, EtcdVersion, EtcdClusterVersion string
 }
@@ -173,10 +173,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		conflict = conflict || diagnose.IsConflict(r)
 	}
 	gauge("muster_cluster_conflict", "Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.", flag(conflict))
-	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", flag(reasons[event.CodeDataDiffers] > 0))
-	if t := c.from.DataCompared(); !t.IsZero() {
-		gauge("muster_data_compared_timestamp_seconds", "When the keys of this member were last compared with another member's.", float64(t.Unix()))
-	}
+	c.from.Gauges(gauge)
 	for code, n := range reasons {
 		gauge("muster_why", "Number of reasons with this code that `muster why` currently reports.", float64(n), "code", code)
 	}

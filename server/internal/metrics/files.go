@@ -9,13 +9,11 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/musterhq/muster/internal/network/certs"
-	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Files names the files of a member that are examined at each scrape.
 type Files struct {
-	DataDir string
-	// DiskSpace replaces the measurement of DataDir's file system. It may be nil.
+	// DiskSpace measures the file system of the data directory, in bytes.
 	DiskSpace func() (free, total int64, err error)
 	// Certificates maps the name of a flag to the certificate file that the flag names,
 	// or to "" if the flag is not set.
@@ -51,9 +49,9 @@ func (f Files) read() (out []prometheus.Metric) {
 	gauge := func(name, help string, value float64, labels prometheus.Labels) {
 		out = append(out, prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, value))
 	}
-	if free, total, err := f.space(); err == nil {
-		gauge("muster_disk_free_bytes", "Free space on the file system of the data directory.", free, nil)
-		gauge("muster_disk_size_bytes", "Size of the file system of the data directory.", total, nil)
+	if free, total, err := f.DiskSpace(); err == nil {
+		gauge("muster_disk_free_bytes", "Free space on the file system of the data directory.", float64(free), nil)
+		gauge("muster_disk_size_bytes", "Size of the file system of the data directory.", float64(total), nil)
 	}
 	for name, path := range f.Certificates {
 		if cert := firstCertificate(path); cert != nil {
@@ -61,15 +59,6 @@ func (f Files) read() (out []prometheus.Metric) {
 		}
 	}
 	return out
-}
-
-func (f Files) space() (free, total float64, err error) {
-	if f.DiskSpace != nil {
-		free, total, err := f.DiskSpace()
-		return float64(free), float64(total), err
-	}
-	u, err := fsys.OS.Usage(f.DataDir)
-	return float64(u.Free), float64(u.Total), err
 }
 
 // firstCertificate returns the first certificate in a PEM file, or nil if none can be read.

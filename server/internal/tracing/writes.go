@@ -10,6 +10,9 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -17,10 +20,6 @@ import (
 // Log entries and Raft messages carry no trace context. Instead, the member that served a
 // traced write tells the others afterwards which log index belongs to which span. Each
 // member then creates its own spans from the times in its timeline.
-
-// RequestType is the first byte of a request that tells another member about traced
-// writes. A sequence of [link] values follows, in big-endian byte order.
-const RequestType = 't'
 
 const (
 	linkInterval = 200 * time.Millisecond // between requests to the other members
@@ -66,7 +65,7 @@ func (q *writeQueue) takeAll() []write {
 }
 
 // Propose calls the node's Propose. For a traced request, it creates a span for the call.
-// [Tracer.Run] adds the children of that span later.
+// [Tracer.run] adds the children of that span later.
 func (t *Tracer) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
 	if !sampled(ctx) {
 		return t.node.Propose(ctx, command)
@@ -87,9 +86,17 @@ func (t *Tracer) Propose(ctx context.Context, command []byte) (statemachine.Resu
 	return result, err
 }
 
-// Run creates this member's spans for traced writes, and tells the other members about
+// Service returns the service that links the spans of the members. If t is nil, it does nothing.
+func (t *Tracer) Service() service.Service {
+	if t == nil {
+		return service.Service{}
+	}
+	return service.Service{Run: t.run, Close: t.Close, Requests: map[byte]muster.RequestHandler{service.TraceRequest: t.receive}}
+}
+
+// run creates this member's spans for traced writes, and tells the other members about
 // the writes that this member served. It returns when ctx ends.
-func (t *Tracer) Run(ctx context.Context) {
+func (t *Tracer) run(ctx context.Context) {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	tick := time.NewTicker(linkInterval)
@@ -111,7 +118,7 @@ func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
 	if len(writes) == 0 {
 		return
 	}
-	req := []byte{RequestType}
+	req := []byte{service.TraceRequest}
 	for _, w := range writes {
 		req, _ = binary.Append(req, binary.BigEndian, w.link) // fails only for types without a fixed size
 	}
@@ -129,18 +136,18 @@ func (t *Tracer) sendLinks(ctx context.Context, group *sync.WaitGroup) {
 	}
 }
 
-// Receive handles a request of another member. body is what follows [RequestType].
-func (t *Tracer) Receive(body []byte) error {
+// receive handles a request of another member: a sequence of [link] values in big-endian byte order.
+func (t *Tracer) receive(_ context.Context, _ cluster.NodeID, body []byte) ([]byte, error) {
 	for len(body) > 0 {
 		w := write{since: time.Now()}
 		n, err := binary.Decode(body, binary.BigEndian, &w.link)
 		if err != nil {
-			return fmt.Errorf("decode traced writes: %w", err)
+			return nil, fmt.Errorf("decode traced writes: %w", err)
 		}
 		t.pending.add(w)
 		body = body[n:]
 	}
-	return nil
+	return nil, nil
 }
 
 // finishWrites creates the spans of the pending writes that this member has applied, or

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
@@ -31,6 +31,8 @@ const maxResponseBytes = 64 << 20
 // Client sends requests to one of several members. [New] returns one, and
 // [Client.Complete] must be called before the first request.
 type Client struct {
+	admin.Client // its Addr is the endpoint that was tried last
+
 	// Endpoints are the members' client addresses. They are tried in order. Once a
 	// request has reached a member, only that member's address is left.
 	Endpoints []string
@@ -38,18 +40,18 @@ type Client struct {
 	// a certificate flag also enables TLS for endpoints without a scheme.
 	ExplicitTLS bool
 
-	timeout        time.Duration
-	certificates   certificates
-	tls            *tls.Config
-	user, password string
+	timeout      time.Duration
+	certificates certificates
+	tls          *tls.Config
 }
 
 // New returns a Client and registers its command-line flags in flags.
 func New(flags *pflag.FlagSet) *Client {
 	c := &Client{}
+	c.Do = c.do
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"}, "client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
-	flags.StringVar(&c.user, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
-	flags.StringVar(&c.password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
+	flags.StringVar(&c.User, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
+	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
 	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response")
 	c.certificates.register(flags)
 	return c
@@ -71,6 +73,7 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if c.tls, err = c.certificates.config(); err != nil {
 		return err
 	}
+	c.Addr = c.Endpoints[0]
 	return c.login(in, prompt)
 }
 
@@ -100,48 +103,39 @@ func (c *Client) Timeout(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
-// Get requests a path and decodes the response, which is JSON.
-func (c *Client) Get(ctx context.Context, path string, response any) error {
-	return c.send(ctx, http.MethodGet, path, nil, response)
-}
-
-// Post requests a change. It sends body as JSON, unless body is nil.
-func (c *Client) Post(ctx context.Context, path string, body, response any) error {
-	return c.send(ctx, http.MethodPost, path, body, response)
-}
-
-func (c *Client) send(ctx context.Context, method, path string, body, response any) error {
-	var encoded []byte
-	if body != nil {
-		var err error
-		if encoded, err = json.Marshal(body); err != nil {
-			return err
+// do sends a request to the first endpoint that can be reached.
+func (c *Client) do(req *http.Request) (resp *http.Response, err error) {
+	path := req.URL.RequestURI()
+	err = c.firstReachable(func(endpoint string) (err error) {
+		c.Addr, req.Host = endpoint, ""
+		if req.URL, err = url.Parse(cluster.URL(endpoint) + path); err != nil {
+			return exit.Usagef("endpoint %q: %v", endpoint, err)
 		}
-	}
-	return c.firstReachable(func(endpoint string) error {
-		return c.request(ctx, endpoint, method, path, encoded, response)
+		resp, err = c.request(endpoint, req) // a failure to connect leaves the body unread
+		return err
 	})
+	return resp, err
 }
 
-func (c *Client) request(ctx context.Context, endpoint, method, path string, body []byte, response any) error {
-	req, err := http.NewRequestWithContext(ctx, method, cluster.URL(endpoint)+path, bytes.NewReader(body))
-	if err != nil {
-		return exit.Usagef("endpoint %q: %v", endpoint, err)
-	}
-	if c.user != "" && method != http.MethodGet { // reading needs no user
-		req.SetBasicAuth(c.user, c.password)
-	}
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(ctx).Dial}
+// request sends a request, and explains why it has failed.
+func (c *Client) request(endpoint string, req *http.Request) (*http.Response, error) {
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(req.Context()).Dial}
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
-		return requestError(method, endpoint, err)
+		return nil, requestError(req.Method, endpoint, err)
 	}
+	// The body is read here, because an interrupted response also leaves the outcome unknown.
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
-		return requestError(method, endpoint, err)
+		return nil, requestError(req.Method, endpoint, err)
 	}
-	return decode(endpoint, resp, b, response)
+	if resp.StatusCode == http.StatusBadRequest && bytes.HasPrefix(body, []byte(server.SpeaksTLS)) {
+		return nil, exit.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
+			"Use --endpoint https://"+endpoint+" and --cacert FILE with the certificate of the authority that signed the member's.")
+	}
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	return resp, nil
 }
 
 // firstReachable calls request with each endpoint until the request reaches a member.
@@ -198,22 +192,4 @@ func requestError(method, endpoint string, err error) error {
 		Err:  fmt.Errorf("no response from %s, so it is unknown whether the change was made: %w", endpoint, err),
 		Code: exit.Unknown, Hint: "Check with `muster status` before you repeat the command.",
 	}
-}
-
-// decode decodes the body of an HTTP response, or returns the error in it.
-func decode(endpoint string, resp *http.Response, body []byte, v any) error {
-	refused := &server.Error{}
-	switch {
-	case resp.StatusCode == http.StatusOK:
-		if err := json.Unmarshal(body, v); err != nil {
-			return fmt.Errorf("the server at %s is not the client port of a member: %w", endpoint, err)
-		}
-		return nil
-	case resp.StatusCode == http.StatusBadRequest && strings.HasPrefix(string(body), server.SpeaksTLS):
-		return exit.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
-			"Use --endpoint https://"+endpoint+" and --cacert FILE with the certificate of the authority that signed the member's.")
-	case json.Unmarshal(body, refused) == nil && refused.Code != "":
-		return refused
-	}
-	return fmt.Errorf("the server at %s is not the client port of a member: %s: %s", endpoint, resp.Status, strings.TrimSpace(string(body[:min(len(body), 200)])))
 }

@@ -41,7 +41,7 @@ func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
 		other.certificates.cert, other.certificates.key = e.certificates.cert, e.certificates.key
 	}
 	if e.user != "" {
-		other.user, other.password, _ = strings.Cut(e.user, ":")
+		other.User, other.Password, _ = strings.Cut(e.user, ":")
 	}
 	var err error
 	if other.Endpoints, err = parseEndpoints(e.endpoints, "--"+e.flag, other.certificates.given()); err != nil {
@@ -56,7 +56,7 @@ func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
 // Cluster returns the client's settings, with the content of its certificate files.
 func (c *Client) Cluster() (migrationstate.Cluster, error) {
 	out := migrationstate.Cluster{Endpoints: c.Endpoints}
-	out.User, out.Password, out.Insecure = c.user, c.password, c.certificates.insecure
+	out.User, out.Password, out.Insecure = c.User, c.Password, c.certificates.insecure
 	for content, path := range map[*string]string{&out.CA: c.certificates.ca, &out.Cert: c.certificates.cert, &out.Key: c.certificates.key} {
 		if path != "" {
 			b, err := certs.ReadFile(path)

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/wait"
@@ -30,25 +31,25 @@ import (
 // login splits the flag --user into name and password. If the password is missing and the
 // reader is a terminal, login prompts for the password.
 func (c *Client) login(in io.Reader, prompt io.Writer) error {
-	if c.password != "" { // as in etcdctl, the name may then contain a colon
+	if c.Password != "" { // as in etcdctl, the name may then contain a colon
 		return nil
 	}
 	var complete bool
-	c.user, c.password, complete = strings.Cut(c.user, ":")
-	if complete || c.user == "" {
+	c.User, c.Password, complete = strings.Cut(c.User, ":")
+	if complete || c.User == "" {
 		return nil
 	}
 	terminal, ok := in.(*os.File)
 	if !ok || !term.IsTerminal(int(terminal.Fd())) {
-		return exit.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; set MUSTER_USER=NAME:PASSWORD", c.user)
+		return exit.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; set MUSTER_USER=NAME:PASSWORD", c.User)
 	}
-	fmt.Fprintf(prompt, "Password of %s: ", c.user)
+	fmt.Fprintf(prompt, "Password of %s: ", c.User)
 	b, err := term.ReadPassword(int(terminal.Fd()))
 	fmt.Fprintln(prompt)
 	if err != nil {
 		return fmt.Errorf("read the password: %w", err)
 	}
-	c.password = string(b)
+	c.Password = string(b)
 	return nil
 }
 
@@ -75,10 +76,10 @@ func (c *Client) Dial(ctx context.Context) (conn *grpc.ClientConn, err error) {
 			err = next // after a timeout, the previous error is the reason
 		}
 	}
-	if err != nil || c.user == "" {
+	if err != nil || c.User == "" {
 		return conn, err
 	}
-	resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: c.user, Password: c.password})
+	resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: c.User, Password: c.Password})
 	if err != nil && !errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
 		_ = conn.Close()
 		return nil, ReadError(err)
@@ -141,7 +142,8 @@ var errOnlyHTTP = errors.New("HTTP works, but gRPC does not")
 // connectError returns why no gRPC connection could be made. gRPC doesn't report the
 // reason, so connectError sends a request over HTTP.
 func (c *Client) connectError(ctx context.Context, endpoint string) error {
-	if err := c.request(ctx, endpoint, http.MethodGet, "/version", nil, new(server.Versions)); err != nil {
+	one := &admin.Client{Addr: endpoint, Do: func(req *http.Request) (*http.Response, error) { return c.request(endpoint, req) }}
+	if _, err := admin.Get[server.Versions](ctx, one, "/version"); err != nil {
 		return err
 	}
 	return &unreachableError{endpoint, errOnlyHTTP}

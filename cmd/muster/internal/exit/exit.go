@@ -7,8 +7,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/admin"
 )
 
 // Code is an exit code of the process. Scripts rely on the numbers.
@@ -62,7 +61,7 @@ func WithHint(err error, hint string) error {
 // CodeOf returns the exit code for an error.
 func CodeOf(err error) Code {
 	var own *Error
-	var refused *server.Error
+	var refused *admin.Error
 	switch {
 	case err == nil:
 		return OK
@@ -78,9 +77,9 @@ func CodeOf(err error) Code {
 		return Removed
 	case errors.Is(err, muster.ErrUnknownOutcome):
 		return Unknown
-	case errors.As(err, &refused) && refused.Outcome == server.Unknown:
+	case errors.As(err, &refused) && refused.Outcome == admin.Unknown:
 		return Unknown
-	case errors.As(err, &refused) && refused.Code == event.CodeInvalid:
+	case errors.As(err, &refused) && refused.Code == admin.CodeInvalid:
 		return Usage
 	}
 	return Failed

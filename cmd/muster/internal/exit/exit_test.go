@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/admin"
 )
 
 func TestCodeOf(t *testing.T) {
@@ -19,8 +19,8 @@ func TestCodeOf(t *testing.T) {
 		{fmt.Errorf("start: %w", muster.ErrConfig), 2},
 		{fmt.Errorf("node: %w", muster.ErrRemoved), 3},
 		{fmt.Errorf("put: %w", muster.ErrUnknownOutcome), 4},
-		{&server.Error{Outcome: server.Unknown}, 4},
-		{&server.Error{Outcome: server.DidNotHappen}, 1},
+		{&admin.Error{Outcome: admin.Unknown}, 4},
+		{&admin.Error{Outcome: admin.DidNotHappen}, 1},
 		{fmt.Errorf("open: %w", muster.ErrData), 5},
 		{fmt.Errorf("node: %w", muster.ErrDisk), 6},
 		{WithHint(Usagef("x"), "hint"), 2},

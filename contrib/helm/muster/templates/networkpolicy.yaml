@@ -8,7 +8,7 @@ spec:
       {{- include "muster.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # Members also use each other's client port, for muster status.
+    # Members of release 0.2.0 also use each other's client port, for muster status.
     - ports: [{port: 2379}, {port: 2380}]
       from:
         - podSelector:

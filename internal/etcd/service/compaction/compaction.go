@@ -4,99 +4,118 @@ package compaction
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/statemachine"
 )
 
-// Compactor compacts the history of a store on the same schedule as etcd. Only the
-// leader compacts, but every member runs a Compactor to record which revision was
-// current at which time, in case it becomes the leader.
-type Compactor struct {
-	Period    time.Duration // keeps the revisions of this time, or
-	Revisions int64         // keeps this number of revisions
-
-	Node interface {
-		Propose(ctx context.Context, command []byte) (statemachine.Result, error)
-		Glance() cluster.Glance
+// Service returns the service that compacts the history on the same schedule as etcd. It keeps the
+// revisions of a period or, if that is 0, a number of revisions. If both are 0, it does nothing.
+func Service(m *service.Member, period time.Duration, revisions int64) service.Service {
+	if period == 0 && revisions == 0 {
+		return service.Service{}
 	}
-	Store interface {
-		Revision() (current, compacted int64)
-	}
-	Timeout time.Duration // of one proposal
-	Log     *slog.Logger
+	c := &compactor{period: period, revisions: revisions, node: m.Node, store: m.Store, timeout: m.RequestTimeout, log: m.Log}
+	return c.service()
 }
 
-// Run compacts until ctx ends.
-func (c *Compactor) Run(ctx context.Context) {
-	interval, cycle := 5*time.Minute, 5*time.Minute
-	if c.Period > 0 {
-		cycle = min(c.Period, time.Hour)
-		interval = max(cycle/10, 1)
+type compactor struct {
+	period    time.Duration
+	revisions int64
+
+	node  service.Proposer
+	store interface {
+		Revision() (current, compacted int64)
+		Migration() *migrationstate.Record
 	}
+	timeout time.Duration // of one proposal
+	log     *slog.Logger
+
+	interval time.Duration // between two samples of the revision
+	cycle    time.Duration // between two compactions
+	due      chan due      // from sample to lead
+}
+
+// due says that, as of a time, the history up to a revision is no longer needed.
+type due struct {
+	revision int64
+	at       time.Time
+}
+
+func (c *compactor) service() service.Service {
+	c.interval, c.cycle, c.due = 5*time.Minute, 5*time.Minute, make(chan due)
+	if c.period > 0 {
+		c.cycle = min(c.period, time.Hour)
+		c.interval = max(c.cycle/10, 1)
+	}
+	return service.Service{Run: c.sample, Lead: c.lead}
+}
+
+// sample records which revision was current at which time. Every member does so, in case it becomes
+// the leader.
+func (c *compactor) sample(ctx context.Context) {
 	var revisions []int64 // one for each interval of the period, oldest first
-	last, next := int64(0), time.Now().Add(c.Period)
-	for {
-		current, _ := c.Store.Revision()
-		if revisions = append(revisions, current); len(revisions) > int(c.Period/interval)+1 {
+	for start := time.Now(); ; {
+		current, _ := c.store.Revision()
+		if revisions = append(revisions, current); len(revisions) > int(c.period/c.interval)+1 {
 			revisions = revisions[1:]
 		}
+		if wait.Sleep(ctx, c.interval) != nil {
+			return
+		}
+		rev := revisions[0]
+		if c.period == 0 {
+			current, _ := c.store.Revision()
+			rev = current - c.revisions
+		}
+		if rev > 0 && time.Since(start) >= c.period {
+			select {
+			case c.due <- due{rev, time.Now()}:
+			default: // this member doesn't lead, or is still compacting
+			}
+		}
+	}
+}
+
+// lead compacts once in each cycle. After a failure it retries with the next sample.
+func (c *compactor) lead(ctx context.Context, _ uint64) {
+	var last due
+	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(interval):
-		}
-		rev := revisions[0]
-		if c.Period == 0 {
-			current, _ := c.Store.Revision()
-			rev = current - c.Revisions
-		}
-		if rev > 0 && rev != last && !time.Now().Before(next) && c.compact(ctx, rev) {
-			last, next = rev, time.Now().Add(cycle)
+		case d := <-c.due:
+			if d.revision != last.revision && d.at.Sub(last.at) >= c.cycle && c.compact(ctx, d.revision) {
+				last = d
+			}
 		}
 	}
 }
 
-// compact proposes a compaction up to rev if this member is the leader. It reports
-// whether the history is now compacted up to rev.
-func (c *Compactor) compact(ctx context.Context, rev int64) bool {
-	if _, compacted := c.Store.Revision(); compacted >= rev {
+// compact proposes a compaction up to rev. It reports whether the history is now compacted up to rev.
+func (c *compactor) compact(ctx context.Context, rev int64) bool {
+	if _, compacted := c.store.Revision(); compacted >= rev {
 		return true
 	}
-	if g := c.Node.Glance(); g.Leader == 0 || g.Leader != g.Self {
+	if c.store.Migration().ReadOnly() { // only etcd may compact, and the migration copies that
 		return false
 	}
-	err := c.propose(ctx, rev)
-	if errors.Is(err, kv.ErrCompacted) {
-		return true
-	}
-	if err != nil {
-		c.Log.Warn("automatic compaction failed and will be retried", "revision", rev, "err", err)
-		return false
-	}
-	c.Log.Info("compacted history", "revision", rev)
-	return true
-}
-
-func (c *Compactor) propose(ctx context.Context, rev int64) error {
 	cmd, err := kv.EncodeCompaction(&pb.CompactionRequest{Revision: rev})
-	if err != nil {
-		return err
+	if err == nil {
+		err = service.Propose(ctx, c.node, c.timeout, cmd)
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	result, err := c.Node.Propose(ctx, cmd)
-	if err != nil {
-		return err
+	switch {
+	case err == nil:
+		c.log.Info("compacted history", "revision", rev)
+	case !errors.Is(err, kv.ErrCompacted):
+		c.log.Warn("automatic compaction failed and will be retried", "revision", rev, "err", err)
+		return false
 	}
-	if reply, ok := result.(kv.Reply); ok {
-		return reply.Err
-	}
-	return fmt.Errorf("unexpected result %T", result)
+	return true
 }

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -23,7 +23,8 @@ type keyspace struct {
 	began time.Time
 
 	mu        sync.Mutex
-	leads     bool
+	elected   time.Duration // when the member begins to lead
+	migration migrationstate.Phase
 	err       error // of a proposal
 	compacted int64
 	proposed  []string // "minute:revision"
@@ -41,13 +42,10 @@ func (k *keyspace) Revision() (current, compacted int64) {
 	return int64(time.Since(k.began).Minutes()*10) + 1, k.compacted
 }
 
-func (k *keyspace) Glance() cluster.Glance {
+func (k *keyspace) Migration() *migrationstate.Record {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.leads {
-		return cluster.Glance{Self: 1, Leader: 1}
-	}
-	return cluster.Glance{Self: 1, Leader: 2}
+	return &migrationstate.Record{Control: migrationstate.Control{Phase: k.migration}}
 }
 
 func (k *keyspace) Propose(_ context.Context, cmd []byte) (statemachine.Result, error) {
@@ -69,17 +67,15 @@ func (k *keyspace) Propose(_ context.Context, cmd []byte) (statemachine.Result, 
 }
 
 // running is a compactor in a bubble of synctest.
-func running(t *testing.T, c Compactor, node *keyspace, during func()) []string {
+func running(t *testing.T, c compactor, node *keyspace, during func()) []string {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		node.began = time.Now()
-		c.Node, c.Store, c.Timeout, c.Log = node, node, time.Second, slog.New(slog.DiscardHandler)
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan struct{})
-		go func() { defer close(done); c.Run(ctx) }()
+		c.node, c.store, c.timeout, c.log = node, node, time.Second, slog.New(slog.DiscardHandler)
+		s := c.service()
+		go s.Run(t.Context())
+		time.AfterFunc(node.elected, func() { s.Lead(t.Context(), 1) })
 		during()
-		cancel()
-		<-done
 	})
 	return node.proposed
 }
@@ -91,17 +87,17 @@ func pass(d time.Duration) func() {
 
 func TestCompactorAsEtcdDoesIt(t *testing.T) {
 	for name, c := range map[string]struct {
-		keep Compactor
+		keep compactor
 		for_ time.Duration
 		want string
 	}{
-		"below an hour: once a period":    {Compactor{Period: 10 * time.Minute}, 31 * time.Minute, "[10:1 20:91 30:191]"},
-		"above an hour: once an hour":     {Compactor{Period: 2 * time.Hour}, 4*time.Hour + time.Minute, "[120:1 180:541 240:1141]"},
-		"revisions: every five minutes":   {Compactor{Revisions: 70}, 16 * time.Minute, "[10:31 15:81]"},
-		"revisions: as long as there are": {Compactor{Revisions: 1000}, time.Hour, "[]"},
+		"below an hour: once a period":    {compactor{period: 10 * time.Minute}, 31 * time.Minute, "[10:1 20:91 30:191]"},
+		"above an hour: once an hour":     {compactor{period: 2 * time.Hour}, 4*time.Hour + time.Minute, "[120:1 180:541 240:1141]"},
+		"revisions: every five minutes":   {compactor{revisions: 70}, 16 * time.Minute, "[10:31 15:81]"},
+		"revisions: as long as there are": {compactor{revisions: 1000}, time.Hour, "[]"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := fmt.Sprint(running(t, c.keep, &keyspace{leads: true}, pass(c.for_))); got != c.want {
+			if got := fmt.Sprint(running(t, c.keep, &keyspace{}, pass(c.for_))); got != c.want {
 				t.Errorf("proposed (minute:revision) %s, want %s", got, c.want)
 			}
 		})
@@ -111,12 +107,11 @@ func TestCompactorAsEtcdDoesIt(t *testing.T) {
 // TestCompactorByTheLeader: a member that does not lead proposes nothing,
 // and has the past at hand when it comes to lead.
 func TestCompactorByTheLeader(t *testing.T) {
-	node := &keyspace{}
-	got := running(t, Compactor{Period: 10 * time.Minute}, node, func() {
+	node := &keyspace{elected: 25*time.Minute + time.Second}
+	got := running(t, compactor{period: 10 * time.Minute}, node, func() {
 		pass(10 * time.Minute)()
 		node.set(func() { node.compacted = 1 }) // by the leader
 		pass(15 * time.Minute)()
-		node.set(func() { node.leads = true })
 		pass(10 * time.Minute)()
 	})
 	if fmt.Sprint(got) != "[26:151]" {
@@ -127,8 +122,8 @@ func TestCompactorByTheLeader(t *testing.T) {
 // TestCompactorTriesAgain: after a failure at the next tick; never one
 // that was compacted by hand.
 func TestCompactorTriesAgain(t *testing.T) {
-	node := &keyspace{leads: true, err: errors.New("no quorum")}
-	got := running(t, Compactor{Period: 10 * time.Minute}, node, func() {
+	node := &keyspace{err: errors.New("no quorum")}
+	got := running(t, compactor{period: 10 * time.Minute}, node, func() {
 		pass(11 * time.Minute)()
 		node.set(func() { node.err = nil })
 		pass(time.Minute)()
@@ -137,5 +132,17 @@ func TestCompactorTriesAgain(t *testing.T) {
 	})
 	if fmt.Sprint(got) != "[10:1 11:1 12:11]" {
 		t.Errorf("proposed %s", got)
+	}
+}
+
+func TestNoCompactionDuringMigration(t *testing.T) {
+	node := &keyspace{migration: migrationstate.Following}
+	got := running(t, compactor{period: 10 * time.Minute}, node, func() {
+		pass(25 * time.Minute)()
+		node.set(func() { node.migration = migrationstate.Finished })
+		pass(time.Minute)()
+	})
+	if fmt.Sprint(got) != "[26:151]" {
+		t.Errorf("proposed %s, want one compaction, after the migration", got)
 	}
 }

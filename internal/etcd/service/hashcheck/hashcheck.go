@@ -12,12 +12,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 )
-
-// RequestType is the first byte of a hash request between members. It must never change,
-// because members may run different releases.
-const RequestType = 'h'
 
 // request asks another member for the hash of its keys.
 type request struct {
@@ -37,8 +35,7 @@ type Store interface {
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
 }
 
-// Respond handles a hash request from another member's [Checker]. req is the request
-// without the leading [RequestType].
+// Respond handles a hash request from another member's [Checker].
 func Respond(ctx context.Context, s Store, req []byte) ([]byte, error) {
 	var r request
 	if err := json.Unmarshal(req, &r); err != nil {
@@ -157,7 +154,7 @@ func (c *Checker) ask(ctx context.Context, id cluster.NodeID, own kv.KeysHash) *
 		return nil
 	}
 	for range maxAttempts {
-		b, err := c.Node.Ask(ctx, id, append([]byte{RequestType}, req...))
+		b, err := c.Node.Ask(ctx, id, append([]byte{service.HashRequest}, req...))
 		var r response
 		if err != nil || json.Unmarshal(b, &r) != nil {
 			return nil
@@ -168,10 +165,8 @@ func (c *Checker) ask(ctx context.Context, id cluster.NodeID, own kv.KeysHash) *
 			}
 			return &r.Hash
 		}
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, c.Retry) != nil {
 			return nil
-		case <-time.After(c.Retry):
 		}
 	}
 	return nil

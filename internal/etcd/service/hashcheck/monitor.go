@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -13,11 +14,8 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/etcd/service"
 )
-
-// MonitorRequestType is the first byte of a request between two Monitors. Earlier releases
-// refuse it.
-const MonitorRequestType = 'H'
 
 const (
 	// stagger is the time between the turns of two members, and before the first turn.
@@ -160,16 +158,15 @@ func (m *Monitor) askAll(ctx context.Context, st *cluster.Status, req monitorReq
 	var group sync.WaitGroup
 	for i, x := range st.Members {
 		if x.ID != st.Self.ID {
-			group.Go(func() { responses[i], _ = m.Node.Ask(ctx, x.ID, append([]byte{MonitorRequestType}, body...)) })
+			group.Go(func() { responses[i], _ = m.Node.Ask(ctx, x.ID, append([]byte{service.ComparisonRequest}, body...)) })
 		}
 	}
 	group.Wait()
 	return responses
 }
 
-// Respond handles a request from another member's Monitor. req is the request without the
-// leading [MonitorRequestType].
-func (m *Monitor) Respond(ctx context.Context, req []byte) ([]byte, error) {
+// Respond handles a request from another member's Monitor. Earlier releases refuse such requests.
+func (m *Monitor) Respond(ctx context.Context, _ cluster.NodeID, req []byte) ([]byte, error) {
 	var r monitorRequest
 	if err := json.Unmarshal(req, &r); err != nil {
 		return nil, fmt.Errorf("invalid request for a comparison: %w", err)
@@ -215,12 +212,31 @@ func (m *Monitor) record(r report, wait time.Duration) {
 	}
 }
 
+// gauges reports whether the data differs, and when it was last compared.
+func (m *Monitor) gauges(gauge service.Gauge) {
+	gauge("muster_data_differs", "Whether the data of the members is known to differ: 1, or 0.", float64(min(len(m.Why()), 1)))
+	if t := m.Compared(); !t.IsZero() {
+		const help = "When the keys of this member were last compared with another member's."
+		gauge("muster_data_compared_timestamp_seconds", help, float64(t.Unix()))
+	}
+}
+
 // Compared returns when this member's keys were last compared with another member's, or the
 // zero time.
 func (m *Monitor) Compared() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.compared
+}
+
+// checkSelf returns an error if the data of this member differs from that of a majority.
+func (m *Monitor) checkSelf() error {
+	for _, r := range m.Why() {
+		if r.Peer == m.Node.Status().Self.ID {
+			return errors.New(r.Text)
+		}
+	}
+	return nil
 }
 
 // Why returns a reason for each difference. If a majority shows which member is wrong,

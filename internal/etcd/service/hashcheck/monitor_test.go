@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -61,12 +62,12 @@ func (m *monitored) Ask(ctx context.Context, id cluster.NodeID, req []byte) ([]b
 	case to.get().down:
 		<-ctx.Done()
 		return nil, ctx.Err()
-	case req[0] == RequestType:
+	case req[0] == service.HashRequest:
 		return Respond(ctx, to, req[1:])
 	case to.get().released:
 		return nil, errors.New("unknown request")
 	default:
-		return to.Respond(ctx, req[1:])
+		return to.Respond(ctx, m.id, req[1:])
 	}
 }
 

@@ -12,8 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
@@ -27,6 +26,8 @@ type world struct {
 	ctx     context.Context
 	mu      sync.Mutex
 	keepers map[string]*lessor.Keeper
+	muxes   map[string]*muster.RequestMux
+	stops   map[string]func()
 }
 
 const noteEvery = 20 * time.Second
@@ -34,26 +35,14 @@ const noteEvery = 20 * time.Second
 func story(t *testing.T, tell func(w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, ctx: t.Context(), keepers: map[string]*lessor.Keeper{}}
+		w.muxes, w.stops = map[string]*muster.RequestMux{}, map[string]func(){}
 		w.Cluster = mustertest.New(t, mustertest.Options{
 			Machine: func(string) statemachine.Machine {
 				return kv.New(kv.Options{CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 			},
 			Config: func(name string, c *muster.Config) {
-				c.Answer = func(ctx context.Context, _ cluster.NodeID, q []byte) ([]byte, error) {
-					if k := w.keeper(name); k != nil {
-						return k.Answer(ctx, q[1:])
-					}
-					return nil, muster.ErrRefused
-				}
-				next := c.OnEvent
-				c.OnEvent = func(e event.Event) {
-					if k := w.keeper(name); k != nil {
-						k.Nudge()
-					}
-					if next != nil {
-						next(e)
-					}
-				}
+				w.muxes[name] = new(muster.RequestMux)
+				c.Answer = w.muxes[name].Answer
 			},
 		})
 		w.start("n1", "n2", "n3")
@@ -74,9 +63,12 @@ func (w *world) start(names ...string) {
 	for _, name := range names {
 		m := w.Member(name)
 		k := lessor.NewKeeper(lessor.Config{
-			Node: m.Node, Store: store(m), NoLeader: muster.ErrNotLeader, CheckpointInterval: noteEvery,
+			Node: m.Node, Store: store(m), CheckpointInterval: noteEvery,
 		})
-		k.Start()
+		ctx, cancel := context.WithCancel(w.ctx)
+		member := &service.Member{Context: ctx, Node: m.Node, Services: []service.Service{k.Service()}}
+		member.Start(w.muxes[name], nil)
+		w.stops[name] = func() { cancel(); member.Close() }
 		w.mu.Lock()
 		w.keepers[name] = k
 		w.mu.Unlock()
@@ -91,7 +83,7 @@ func (w *world) end(names ...string) {
 		delete(w.keepers, name)
 		w.mu.Unlock()
 		if k != nil {
-			k.Close()
+			w.stops[name]()
 		}
 	}
 }

@@ -8,17 +8,15 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/service"
 )
 
-// Format of the requests that a Keeper sends to the leader with Node.Ask: RequestType, the
+// Format of the requests that a Keeper sends to the leader with Node.Ask: their type, the
 // kind of the request, and lease IDs. A response to renewRequest has an Outcome and a TTL
 // per lease. A response to leftRequest has an Outcome, the remaining TTL and the granted
 // TTL. All numbers have 8 bytes, big-endian. Members of different releases send each other
 // these requests, so the format must not change.
 const (
-	// RequestType is the first byte of each request. Pass the rest to [Keeper.Answer].
-	RequestType = 'L'
-
 	renewRequest = 'r'
 	leftRequest  = 'l'
 
@@ -31,8 +29,8 @@ func appendInt(b []byte, i int64) []byte { return binary.BigEndian.AppendUint64(
 
 func readInt(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 
-// Answer answers a request of another member's Keeper.
-func (k *Keeper) Answer(ctx context.Context, request []byte) ([]byte, error) {
+// answer handles a request of another member's Keeper.
+func (k *Keeper) answer(ctx context.Context, _ cluster.NodeID, request []byte) ([]byte, error) {
 	if len(request) < 1+8 || (len(request)-1)%8 != 0 {
 		return nil, errInvalidRequest
 	}
@@ -71,7 +69,7 @@ func (k *Keeper) Answer(ctx context.Context, request []byte) ([]byte, error) {
 func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []int64, size int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(leaderTimeout, k.cfg.RequestTimeout))
 	defer cancel()
-	request := append(make([]byte, 0, 2+8*len(ids)), RequestType, kind)
+	request := append(make([]byte, 0, 2+8*len(ids)), service.LeaseRequest, kind)
 	for _, id := range ids {
 		request = appendInt(request, id)
 	}
@@ -91,7 +89,7 @@ func (k *Keeper) askLeft(ctx context.Context, leader cluster.NodeID, id int64) (
 }
 
 func (k *Keeper) askRenew(ids []int64) ([]Result, error) {
-	g := k.cfg.Node.Glance()
+	g := k.glance()
 	if g.Leader == 0 || g.Leader == g.Self {
 		return nil, errNotLeader // the callers try again
 	}

@@ -10,39 +10,39 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/statemachine"
 )
 
 const (
-	checkInterval = 500 * time.Millisecond
-	// firstCheck is the time until the next check after Nudge. The interval then doubles
-	// up to checkInterval, because Node.Glance may show the new leader a little later.
-	firstCheck      = 10 * time.Millisecond
+	checkInterval   = 500 * time.Millisecond
 	revokePerSecond = 1000 // maximum number of expired leases, as in etcd
 	maxRevoking     = 64   // at the same time
 )
 
 // Node is the member on which a [Keeper] runs.
 type Node interface {
-	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
+	service.Proposer
 	ReadIndex(ctx context.Context) (uint64, error)
 	Glance() cluster.Glance
+	Status() *cluster.Status
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
 }
 
 // Store has the replicated leases.
 type Store interface {
 	FollowLeases(kv.LeaseFollower)
-	Leases() []kv.Lease
 }
 
 // Config configures a [Keeper].
 type Config struct {
 	Node               Node
-	Store              Store
-	NoLeader           error         // the error to return if there is no leader
+	Store              *kv.Store
 	RequestTimeout     time.Duration // default 7 s
 	CheckpointInterval time.Duration // default DefaultCheckpointInterval
 	Logger             *slog.Logger  // optional
@@ -54,39 +54,38 @@ type Keeper struct {
 	cfg     Config
 	lessor  *Lessor
 	forward forwarder
-	nudged  chan struct{} // capacity 1
 
 	ctx    context.Context
 	cancel context.CancelFunc
 	mu     sync.Mutex // held to add goroutines to group
 	group  sync.WaitGroup
 
-	revoking   atomic.Bool // a goroutine revokes expired leases
 	confirming atomic.Bool // a goroutine asks a quorum in advance
 }
 
-// NewKeeper returns a Keeper that has not been started.
+// NewKeeper returns a Keeper. It works once its [Keeper.Service] runs.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.RequestTimeout = cmp.Or(cfg.RequestTimeout, 7*time.Second)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	k := &Keeper{cfg: cfg, lessor: New(Options{CheckpointInterval: cfg.CheckpointInterval}), nudged: make(chan struct{}, 1)}
+	k := &Keeper{cfg: cfg, lessor: New(Options{CheckpointInterval: cfg.CheckpointInterval})}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
 
-// Start starts the keeper. The node need not be in a cluster yet.
-func (k *Keeper) Start() { k.spawn(k.run) }
+// Service returns the service that expires leases, and handles the requests of other members' keepers.
+func (k *Keeper) Service() service.Service {
+	return service.Service{Lead: k.lead, Close: k.close, Requests: map[byte]muster.RequestHandler{service.LeaseRequest: k.answer}}
+}
 
-// Close stops the keeper and waits for its goroutines. The leases stay as they are.
-func (k *Keeper) Close() {
+// close stops the keeper and waits for its goroutines. The leases stay as they are.
+func (k *Keeper) close() {
 	k.mu.Lock()
 	k.cancel()
 	k.mu.Unlock()
 	k.group.Wait()
 	k.cfg.Store.FollowLeases(nil)
-	_, _ = k.lessor.SetLeader(0, false)
 }
 
 // spawn runs f in a goroutine, unless the keeper is closed.
@@ -100,102 +99,79 @@ func (k *Keeper) spawn(f func()) (ok bool) {
 	return true
 }
 
-// Nudge makes the keeper check now whether the leader has changed, instead of at its
-// next periodic check.
-func (k *Keeper) Nudge() {
-	select {
-	case k.nudged <- struct{}{}:
-	default:
-	}
-}
-
-func (k *Keeper) run() {
-	interval := firstCheck
-	timer := time.NewTimer(interval)
-	defer timer.Stop()
+// lead counts the time of the leases, and revokes those that expire, until the term ends.
+func (k *Keeper) lead(ctx context.Context, term uint64) {
+	defer k.lessor.SetLeader(0, false) //nolint:errcheck // only taking the leases over can fail
+	var revoking sync.WaitGroup
+	defer revoking.Wait()
+	var busy atomic.Bool // a batch is being revoked
 	for {
-		k.check()
-		timer.Reset(interval)
-		select {
-		case <-k.ctx.Done():
+		takeOver, err := k.lessor.SetLeader(term, !k.migrating())
+		if takeOver != nil {
+			// The time counts only from when this command is applied. By then, the decisions of
+			// earlier leaders are applied or will be refused.
+			if err = k.propose(ctx, takeOver); err == nil {
+				k.lessor.TakeOver(term, k.cfg.Store)
+			}
+		}
+		if err != nil {
+			k.cfg.Logger.Debug("could not take over the leases; trying again", "term", term, "err", err)
+		}
+		if busy.CompareAndSwap(false, true) {
+			revoking.Go(func() { k.revokeExpired(ctx); busy.Store(false) })
+		}
+		k.writeCheckpoints(ctx)
+		if wait.Sleep(ctx, checkInterval) != nil {
 			return
-		case <-k.nudged:
-			interval = firstCheck
-		case <-timer.C:
-			interval = min(2*interval, checkInterval)
 		}
 	}
 }
 
-// check starts tracking lease expiry if this member has become the leader, and revokes
-// expired leases while the member leads.
-func (k *Keeper) check() {
-	now := k.leadership()
-	takeOver, err := k.lessor.SetLeader(now.Term, now.Leads)
-	if takeOver != nil {
-		if err = k.propose(k.ctx, takeOver); err == nil {
-			k.lessor.TakeOver(now.Term, k.cfg.Store)
-		}
-	}
-	if err != nil {
-		k.cfg.Logger.Debug("could not take over the leases; trying again", "term", now.Term, "err", err)
-	}
-	k.revokeExpired()
-	k.writeCheckpoints()
-}
+// migrating reports whether the store follows etcd. Only etcd may then renew and expire leases.
+func (k *Keeper) migrating() bool { return k.cfg.Store.Migration().ReadOnly() }
 
+// leadership returns the member's role now. Renewals check it themselves, because the context of lead
+// ends a moment after the term.
 func (k *Keeper) leadership() Leadership {
 	g := k.cfg.Node.Glance()
-	return Leadership{Term: g.Term, Leads: g.Leader != 0 && g.Leader == g.Self, Applied: g.Applied >= g.Committed}
+	return Leadership{Term: g.Term, Leads: g.Leader != 0 && g.Leader == g.Self && !k.migrating(), Applied: g.Applied >= g.Committed}
+}
+
+// glance is like Node.Glance, but names the leader even if the disk of this follower has stalled,
+// because forwarding a request needs no disk.
+func (k *Keeper) glance() cluster.Glance {
+	g := k.cfg.Node.Glance()
+	if g.Leader == 0 {
+		// If this member has just been elected, g.Term is not the term in which it leads.
+		if leader := k.cfg.Node.Status().Leader; leader != g.Self {
+			g.Leader = leader
+		}
+	}
+	return g
 }
 
 func (k *Keeper) propose(ctx context.Context, command []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, k.cfg.RequestTimeout)
-	defer cancel()
-	result, err := k.cfg.Node.Propose(ctx, command)
-	if err != nil {
-		return err
-	}
-	reply, ok := result.(kv.Reply)
-	if !ok {
-		return fmt.Errorf("a lease command returned the unexpected type %T", result)
-	}
-	return reply.Err
+	return service.Propose(ctx, k.cfg.Node, k.cfg.RequestTimeout, command)
 }
 
-// revokeExpired starts to revoke expired leases, unless the previous batch is still
-// being revoked.
-func (k *Keeper) revokeExpired() {
-	if k.revoking.Load() {
-		return
-	}
+// revokeExpired revokes one batch of expired leases.
+func (k *Keeper) revokeExpired(ctx context.Context) {
 	ids, term := k.lessor.Expired(int(revokePerSecond * checkInterval / time.Second))
-	if len(ids) == 0 {
-		return
+	var group errgroup.Group
+	group.SetLimit(maxRevoking)
+	for _, id := range ids {
+		group.Go(func() error { k.revoke(ctx, term, id); return nil })
 	}
-	k.revoking.Store(true)
-	k.group.Go(func() {
-		defer k.revoking.Store(false)
-		var group sync.WaitGroup
-		defer group.Wait()
-		slots := make(chan struct{}, maxRevoking)
-		for _, id := range ids {
-			slots <- struct{}{}
-			group.Go(func() {
-				defer func() { <-slots }()
-				k.revoke(term, id)
-			})
-		}
-	})
+	_ = group.Wait() // no function fails
 }
 
-func (k *Keeper) revoke(term uint64, id int64) {
-	if k.lessor.Term() != term || k.ctx.Err() != nil {
+func (k *Keeper) revoke(ctx context.Context, term uint64, id int64) {
+	if k.lessor.Term() != term || ctx.Err() != nil {
 		return
 	}
 	command, err := kv.EncodeLeaseExpiry(term, id)
 	if err == nil {
-		err = k.propose(k.ctx, command)
+		err = k.propose(ctx, command)
 	}
 	if err != nil && !errors.Is(err, kv.ErrLeaseNotFound) {
 		k.cfg.Logger.Debug("could not revoke an expired lease; trying again", "lease", fmt.Sprintf("%016x", id), "err", err)
@@ -203,7 +179,7 @@ func (k *Keeper) revoke(term uint64, id int64) {
 }
 
 // writeCheckpoints records the remaining time of long leases.
-func (k *Keeper) writeCheckpoints() {
+func (k *Keeper) writeCheckpoints(ctx context.Context) {
 	for {
 		r, term, seq := k.lessor.Checkpoints()
 		if r == nil {
@@ -211,7 +187,7 @@ func (k *Keeper) writeCheckpoints() {
 		}
 		command, err := kv.EncodeLeaseCheckpoint(term, seq, r)
 		if err == nil {
-			err = k.propose(k.ctx, command)
+			err = k.propose(ctx, command)
 		}
 		if err != nil {
 			k.cfg.Logger.Debug("could not write a lease checkpoint", "leases", len(r.Checkpoints), "err", err)

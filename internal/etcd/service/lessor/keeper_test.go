@@ -16,8 +16,6 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-var errNoLeader = errors.New("no leader")
-
 // fakeNode applies proposals to a store without delay.
 type fakeNode struct {
 	mu     sync.Mutex
@@ -30,7 +28,20 @@ type fakeNode struct {
 
 	onGlance func() // once, after the next Glance
 	reads    int
+
+	endTerm func() // ends the keeper's work as the leader, and waits for it
 }
+
+// elect makes the member the leader of a term, as muster.Node.Lead would.
+func (n *fakeNode) elect(t *testing.T, k *Keeper, term uint64) {
+	n.stand(1, term)
+	ctx, cancel := context.WithCancel(t.Context())
+	var group sync.WaitGroup
+	group.Go(func() { k.lead(ctx, term) })
+	n.endTerm = func() { cancel(); group.Wait() }
+}
+
+func (n *fakeNode) Status() *cluster.Status { return &cluster.Status{} }
 
 // stand sets the leader and the term.
 func (n *fakeNode) stand(leader cluster.NodeID, term uint64) {
@@ -97,8 +108,8 @@ func alone(t *testing.T, tell func(t *testing.T, n *fakeNode, k *Keeper)) {
 		if _, err := n.store.Open("kv"); err != nil {
 			t.Fatal(err)
 		}
-		k := NewKeeper(Config{Node: n, Store: n.store, NoLeader: errNoLeader})
-		k.Start()
+		k := NewKeeper(Config{Node: n, Store: n.store})
+		n.elect(t, k, 3)
 		cmd, err := kv.EncodeLeaseGrant(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
 		if err != nil {
 			t.Fatal(err)
@@ -107,7 +118,8 @@ func alone(t *testing.T, tell func(t *testing.T, n *fakeNode, k *Keeper)) {
 			t.Fatal(err)
 		}
 		tell(t, n, k)
-		k.Close()
+		n.endTerm()
+		k.close()
 		if err := n.store.Close(); err != nil {
 			t.Error(err)
 		}
@@ -126,7 +138,7 @@ func TestDeposedWhileAsked(t *testing.T) {
 		if got, err := k.Renew(t.Context(), []int64{7}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("renewed by a member that follows: %v, %v", got, err)
 		}
-		if _, err := k.Answer(t.Context(), appendInt([]byte{renewRequest}, 7)); !errors.Is(err, errNotLeader) {
+		if _, err := k.answer(t.Context(), 2, appendInt([]byte{renewRequest}, 7)); !errors.Is(err, errNotLeader) {
 			t.Errorf("answered by a member that follows: %v", err)
 		}
 	})
@@ -137,9 +149,8 @@ func TestDeposedWhileAsked(t *testing.T) {
 func TestLeadsAgain(t *testing.T) {
 	alone(t, func(t *testing.T, n *fakeNode, k *Keeper) {
 		time.Sleep(50 * time.Second)
-		n.mu.Lock()
-		n.glance.Term = 5
-		n.mu.Unlock()
+		n.endTerm()
+		n.elect(t, k, 5)
 		if left, granted, ok, err := k.Left(t.Context(), 7); left < 59 || granted != 60 || !ok || err != nil {
 			t.Errorf("%d of %d s are left, %v, %v", left, granted, ok, err)
 		}
@@ -156,11 +167,11 @@ func TestQuestions(t *testing.T) {
 	alone(t, func(t *testing.T, _ *fakeNode, k *Keeper) {
 		synctest.Wait()
 		for _, bad := range [][]byte{nil, {renewRequest}, {renewRequest, 1, 2}, appendInt([]byte{'?'}, 7)} {
-			if a, err := k.Answer(t.Context(), bad); !errors.Is(err, errInvalidRequest) {
+			if a, err := k.answer(t.Context(), 2, bad); !errors.Is(err, errInvalidRequest) {
 				t.Errorf("%x: %x, %v", bad, a, err)
 			}
 		}
-		a, err := k.Answer(t.Context(), appendInt(appendInt([]byte{renewRequest}, 7), 8))
+		a, err := k.answer(t.Context(), 2, appendInt(appendInt([]byte{renewRequest}, 7), 8))
 		if want := appendInt(append(appendInt([]byte{byte(Found)}, 60), byte(NotFound)), 0); err != nil || string(a) != string(want) {
 			t.Errorf("%x, %v; want %x", a, err, want)
 		}

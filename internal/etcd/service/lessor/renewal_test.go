@@ -260,7 +260,7 @@ func TestConfirmedAhead(t *testing.T) {
 				begun := time.Now()
 				var err error
 				if far {
-					_, err = k.Answer(t.Context(), appendInt([]byte{renewRequest}, 7))
+					_, err = k.answer(t.Context(), 2, appendInt([]byte{renewRequest}, 7))
 				} else {
 					_, err = k.Renew(t.Context(), []int64{7})
 				}
@@ -295,10 +295,11 @@ func TestDeposedAtOnce(t *testing.T) {
 		n.mu.Lock()
 		n.onRead = func() { t.Error("a member that follows asks a quorum") }
 		n.mu.Unlock()
-		if got, err := k.Answer(t.Context(), appendInt([]byte{renewRequest}, 7)); !errors.Is(err, errNotLeader) {
+		if got, err := k.answer(t.Context(), 2, appendInt([]byte{renewRequest}, 7)); !errors.Is(err, errNotLeader) {
 			t.Errorf("answered by a member that follows: %v, %v", got, err)
 		}
-		n.stand(1, 5)
+		n.endTerm()
+		n.elect(t, k, 5)
 		asked := 0
 		n.mu.Lock()
 		n.onRead = func() { asked++ }
@@ -337,7 +338,7 @@ func TestNoGoroutineAfterClose(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(DefaultMaxAge / 2)
-		k.Close()
+		k.close()
 		k.confirmInAdvance(3)
 		if k.spawn(func() { t.Error("it began") }) || k.confirming.Load() {
 			t.Error("a confirmation is under way")

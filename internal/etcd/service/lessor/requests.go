@@ -1,12 +1,15 @@
 package lessor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/kv"
 )
 
 const (
@@ -18,9 +21,12 @@ const (
 var errNotLeader = errors.New("leases: this member is not the leader")
 
 // Renew renews leases. It returns the TTL of each in seconds, or 0 if there is no such
-// lease. If there is no leader in time, it returns Config.NoLeader. After an error, some
-// leases may have been renewed.
+// lease. If there is no leader in time, it returns muster.ErrNotLeader, and during a migration
+// kv.ErrMigrating. After an error, some leases may have been renewed.
 func (k *Keeper) Renew(ctx context.Context, ids []int64) (ttls []int64, err error) {
+	if k.migrating() {
+		return nil, kv.ErrMigrating
+	}
 	ttls = make([]int64, len(ids))
 	open := make([]int, len(ids)) // indexes of the leases without a result
 	for i := range ids {
@@ -66,8 +72,12 @@ func (k *Keeper) RenewAtOnce(id int64) (ttl int64, ok bool) {
 }
 
 // Left returns the remaining and the granted TTL of a lease in seconds. ok is false if
-// there is no such lease. The errors are those of Renew.
+// there is no such lease. If there is no leader in time, it returns muster.ErrNotLeader.
 func (k *Keeper) Left(ctx context.Context, id int64) (left, granted int64, ok bool, err error) {
+	if k.migrating() { // the time that was last copied from etcd
+		lease, ok := k.cfg.Store.Lease(id)
+		return min(cmp.Or(lease.Remaining, lease.TTL), lease.TTL), lease.TTL, ok, nil
+	}
 	err = k.retry(ctx, func(ctx context.Context, g cluster.Glance) (done bool, err error) {
 		var o Outcome
 		if g.Leader == g.Self {
@@ -102,8 +112,8 @@ func (k *Keeper) retry(ctx context.Context, ask func(context.Context, cluster.Gl
 	defer context.AfterFunc(k.ctx, cancel)()
 	last := errNotLeader
 	for {
-		if g := k.cfg.Node.Glance(); g.Leader == 0 {
-			last = k.cfg.NoLeader
+		if g := k.glance(); g.Leader == 0 {
+			last = muster.ErrNotLeader
 		} else if done, err := ask(ctx, g); done {
 			return nil
 		} else if err != nil && ctx.Err() == nil {
@@ -112,7 +122,7 @@ func (k *Keeper) retry(ctx context.Context, ask func(context.Context, cluster.Gl
 		select {
 		case <-time.After(retryInterval):
 		case <-ctx.Done():
-			if errors.Is(last, k.cfg.NoLeader) {
+			if errors.Is(last, muster.ErrNotLeader) {
 				return last
 			}
 			return fmt.Errorf("%w: %w", ctx.Err(), last)

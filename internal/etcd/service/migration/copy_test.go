@@ -18,6 +18,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
@@ -32,7 +33,7 @@ func must(t *testing.T, err error) {
 
 // fakeNode applies proposals to its store at once.
 type fakeNode struct {
-	Node
+	service.Node
 	t     *testing.T
 	store *kv.Store
 	index uint64
@@ -126,7 +127,8 @@ func TestInterruptedCopiesConverge(t *testing.T) {
 				step.Changes = step.Changes[:rnd.IntN(len(step.Changes)+1)]
 				return true
 			}
-			s := &session{Migrator: &Migrator{Node: target, Store: target.store, Log: slog.New(slog.DiscardHandler)}, began: target.store.Migration()}
+			member := &service.Member{Node: target, Store: target.store, Log: slog.New(slog.DiscardHandler)}
+			s := &session{Migrator: &Migrator{Member: member}, began: target.store.Migration()}
 			want := target.hash()
 			for round := range 40 {
 				for range rnd.IntN(15) {
@@ -182,7 +184,7 @@ func TestComparisonFindsDifferences(t *testing.T) {
 			}
 			return n.store
 		}
-		m, etcd := &Migrator{Store: fill(c.muster)}, &remote{KVClient: storeClient{store: fill(c.etcd)}}
+		m, etcd := &Migrator{Member: &service.Member{Store: fill(c.muster)}}, &remote{KVClient: storeClient{store: fill(c.etcd)}}
 		for _, equalAt := range []int64{0, 3} {
 			both := comparison{muster: m.Store, etcd: etcd, revision: m.revision, equalAt: equalAt}
 			if err := both.advance(t.Context()); !errors.Is(err, c.want) {

@@ -3,7 +3,7 @@
 //
 // Every member runs a [Migrator], but only the leader connects to etcd (the source). The
 // leader proposes the data that it reads as Raft commands (steps). All progress is in the
-// replicated record (package record), so a new leader continues where the last one
+// replicated record (package migrationstate), so a new leader continues where the last one
 // stopped.
 //
 //   - copy.go copies a snapshot: at the start, and again if the source has compacted

@@ -151,7 +151,7 @@ func (s *session) finish(ctx context.Context) error {
 		return err
 	}
 	// Only the leader's store is compared with etcd, but clients will read from every member.
-	if err := s.CompareMembers(ctx); err != nil {
+	if err := s.CheckMembers(ctx); err != nil {
 		return s.failFinish(ctx, s.began, err.Error())
 	}
 	var final migrationstate.Summary

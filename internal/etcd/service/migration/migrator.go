@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,19 +12,10 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
-	"github.com/musterhq/muster/statemachine"
 )
-
-// Node is the member that runs a Migrator. Package muster documents its methods.
-type Node interface {
-	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
-	ReadIndex(ctx context.Context) (uint64, error)
-	Status() *cluster.Status
-	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
-	Require(ctx context.Context, feature cluster.Feature) error
-}
 
 // Feature is the feature that a cluster requires of its members before a migration starts.
 const Feature cluster.Feature = "migration"
@@ -33,11 +23,7 @@ const Feature cluster.Feature = "migration"
 // Migrator migrates data from etcd into this member's cluster. Its methods may be called
 // concurrently.
 type Migrator struct {
-	Node  Node
-	Store *kv.Store
-	Log   *slog.Logger
-	// CompareMembers returns an error if the members of this cluster hold different data.
-	CompareMembers func(context.Context) error
+	*service.Member
 
 	mu       sync.Mutex
 	progress Progress
@@ -48,27 +34,26 @@ type Migrator struct {
 }
 
 const (
-	checkInterval = 200 * time.Millisecond // between looks at the record and the leader
+	checkInterval = 200 * time.Millisecond // between looks at the record
 	maxRetryDelay = 5 * time.Second
 )
 
-// Run drives any active migration while this member is the leader. It returns when ctx
-// ends.
-func (m *Migrator) Run(ctx context.Context) {
+// lead drives any active migration until this member's term as the leader ends.
+func (m *Migrator) lead(ctx context.Context, _ uint64) {
 	var upgrade sync.WaitGroup
 	defer upgrade.Wait()
 	upgrade.Go(func() {
 		// An earlier release starts migrations without the feature. Requiring it fails until
 		// all members are upgraded.
 		for wait.Sleep(ctx, time.Second) == nil {
-			if m.Store.Migration().ReadOnly() && m.leads() {
+			if m.Store.Migration().ReadOnly() {
 				_ = m.require(ctx)
 			}
 		}
 	})
 	for wait.Sleep(ctx, checkInterval) == nil {
-		if r := m.Store.Migration(); needsSource(r.Control) && m.leads() {
-			m.lead(ctx, r)
+		if r := m.Store.Migration(); needsSource(r.Control) {
+			m.runPhase(ctx, r)
 		}
 	}
 }
@@ -89,14 +74,9 @@ func needsSource(c migrationstate.Control) bool {
 		c.Phase == migrationstate.Aborted && c.Stopped || c.Phase == migrationstate.Finished && c.Deadline != 0
 }
 
-func (m *Migrator) leads() bool {
-	st := m.Node.Status()
-	return st.Leader != 0 && st.Leader == st.Self.ID
-}
-
-// lead runs the phase of the migration that r describes. It returns when the migration's
-// phase or settings ([migrationstate.Control]) change, this member loses leadership, or ctx ends.
-func (m *Migrator) lead(ctx context.Context, r *migrationstate.Record) {
+// runPhase runs the phase of the migration that r describes. It returns when the migration's
+// phase or settings ([migrationstate.Control]) change, or ctx ends.
+func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	m.leading.Store(r.Seq)
 	defer m.update(func(p *Progress) { *p = Progress{} })
 	// The deadline was set by another clock, so the timeout limits a finish as well.
@@ -107,13 +87,13 @@ func (m *Migrator) lead(ctx context.Context, r *migrationstate.Record) {
 	defer cancel()
 	worker.Go(func() {
 		defer cancel()
-		// Record a difference even if the work was canceled: nobody may be able to find it again.
+		// Record a difference even if the term has ended: nobody may be able to find it again.
 		if s, err := m.retry(work, r, deadline); errors.Is(err, errDiffers) {
 			m.update(func(p *Progress) { p.Difference = err.Error() })
-			m.recordDifference(ctx, s.began, err)
+			m.recordDifference(m.Context, s.began, err)
 		}
 	})
-	for wait.Sleep(work, checkInterval) == nil && m.leads() {
+	for wait.Sleep(work, checkInterval) == nil {
 		// Proposals that fail are repeated in the next iteration.
 		switch now := m.Store.Migration(); {
 		case now.Seq != r.Seq && (r.Phase != migrationstate.Finishing || now.Phase != migrationstate.Finished || now.Seq != r.Seq+1):

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// A [Status] may report these phases in addition to the stored phases of package record.
+// A [Status] may report these phases in addition to the stored phases of package migrationstate.
 const (
 	None      migrationstate.Phase = "none"
 	Copying   migrationstate.Phase = "copying"    // Following, before the first snapshot is complete
@@ -54,13 +56,8 @@ type Progress struct {
 	Alarm          *bool  `json:"source_alarm,omitempty"` // whether etcd has the migration's alarm now; nil: not known
 }
 
-// RequestType is the one-byte request by which a member asks another member for its
-// migration [Status].
-const RequestType = 'm'
-
-// Respond returns this member's migration [Status] as JSON, in response to another
-// member's [RequestType] request.
-func (m *Migrator) Respond(ctx context.Context) ([]byte, error) {
+// respond returns the [Status] as JSON. Members send this request to the leader.
+func (m *Migrator) respond(ctx context.Context, _ cluster.NodeID, _ []byte) ([]byte, error) {
 	r, err := m.latest(ctx)
 	if err != nil {
 		return nil, err
@@ -74,10 +71,7 @@ func (m *Migrator) Status(ctx context.Context) (Status, error) {
 	if err != nil || !involvesSource(r) {
 		return m.statusWith(r, Progress{}), err
 	}
-	if m.leads() {
-		return m.statusWith(r, m.check(ctx, r)), nil
-	}
-	response, err := m.Node.Ask(ctx, m.Node.Status().Leader, []byte{RequestType})
+	response, err := m.Node.Ask(ctx, m.Node.Status().Leader, []byte{service.MigrationRequest}) // the leader may be this member
 	if err != nil {
 		return Status{}, fmt.Errorf("%w: the leader does not respond: %s", muster.ErrNotLeader, err.Error())
 	}

@@ -8,6 +8,10 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/etcd/service/alarm"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Store is the part of a *kv.Store that a [Quota] needs.
@@ -109,4 +113,16 @@ func (q *Quota) Check(ctx context.Context, now time.Time) (exceeded bool) {
 		q.pause = min(2*q.pause, maxPause)
 	}
 	return after >= q.limit
+}
+
+// Service returns the service that raises the alarm NOSPACE when the quota is exceeded. If q is nil, it
+// does nothing.
+func (q *Quota) Service(m *service.Member) service.Service {
+	return service.Service{Run: func(ctx context.Context) {
+		for q != nil && wait.Sleep(ctx, time.Second) == nil {
+			if q.Check(ctx, time.Now()) {
+				alarm.Raise(ctx, m, pb.AlarmType_NOSPACE, m.Node.Glance().KnownAs())
+			}
+		}
+	}}
 }

@@ -37,8 +37,7 @@ import { count } from "./format.js";
 const peerError = (view, m) => view.why.survey.members.find((w) => w.id === m.id)?.err;
 
 /**
- * Reports whether a member gives a reason with the code. Reasons arrive over the peer port, so
- * they are known even if the member's client port can't be reached.
+ * Reports whether a member gives a reason with the code.
  * @param {View} view
  * @param {Member} m
  * @param {string} code
@@ -49,7 +48,7 @@ function hasReason({ status, why }, m, code) {
 }
 
 /**
- * Reports whether a member responds neither on its client port nor on its peer port.
+ * Reports whether a member responds to no request.
  * @param {View} view
  * @param {Member} m
  */

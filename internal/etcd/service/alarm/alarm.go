@@ -1,8 +1,10 @@
-package server
+// Package alarm raises, logs and explains etcd's alarms, which the store replicates.
+package alarm
 
 import (
 	"context"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -10,12 +12,33 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 )
 
-// WhyAlarms returns a reason for each alarm: what the alarm prevents, and how to
+// Service returns the service that logs and explains the alarms that any member has raised.
+func Service(m *service.Member) service.Service {
+	return service.Service{
+		Run: func(ctx context.Context) {
+			var logged []*pb.AlarmMember
+			for wait.Sleep(ctx, time.Second) == nil {
+				logged = logChanges(m, logged)
+			}
+		},
+		Why: func() []event.Reason {
+			reasons := Why(m.Node.Status(), m.Store.Alarms())
+			if m.Node.Glance().Leader == 0 {
+				diagnose.AfterElection(reasons)
+			}
+			return reasons
+		},
+	}
+}
+
+// Why returns a reason for each alarm: what the alarm prevents, and how to
 // clear it.
-func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
+func Why(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 	voters := 0
 	for _, m := range st.Members {
 		if m.Role == cluster.Voter {
@@ -60,36 +83,34 @@ func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 	return out
 }
 
-// raise raises an alarm unless it is raised already.
-func (s *Server) raise(ctx context.Context, kind pb.AlarmType, member cluster.NodeID) {
-	a := &pb.AlarmMember{Alarm: kind, MemberID: uint64(member)}
-	if contains(s.store.Alarms(), a) || s.node.Status().ClusterID.IsZero() {
+// Raise raises an alarm about the member id, unless it is raised already.
+func Raise(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) {
+	a := &pb.AlarmMember{Alarm: kind, MemberID: uint64(id)}
+	if contains(m.Store.Alarms(), a) || m.Node.Status().ClusterID.IsZero() {
 		return
 	}
 	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: kind, MemberID: a.MemberID})
 	if err == nil {
-		ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-		defer cancel()
-		_, err = s.node.Propose(ctx, cmd)
+		err = service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
 	}
 	if err != nil {
-		s.log.Warn("an alarm could not be raised and will be retried", "alarm", kind.String(), "err", err)
+		m.Log.Warn("an alarm could not be raised and will be retried", "alarm", kind.String(), "err", err)
 	}
 }
 
-// logAlarms logs the alarms that were raised or cleared since the last call, by any
+// logChanges logs the alarms that were raised or cleared since the last call, by any
 // member. It takes the alarms of the last call and returns the current ones.
-func (s *Server) logAlarms(last []*pb.AlarmMember) []*pb.AlarmMember {
-	now := s.store.Alarms()
+func logChanges(m *service.Member, last []*pb.AlarmMember) []*pb.AlarmMember {
+	now := m.Store.Alarms()
 	for _, a := range now {
 		if !contains(last, a) {
-			r := WhyAlarms(s.node.Status(), []*pb.AlarmMember{a})[0]
-			s.log.Warn(r.Text, "event", "alarm_raised", "way_out", r.WayOut)
+			r := Why(m.Node.Status(), []*pb.AlarmMember{a})[0]
+			m.Log.Warn(r.Text, "event", "alarm_raised", "way_out", r.WayOut)
 		}
 	}
 	for _, a := range last {
 		if !contains(now, a) {
-			s.log.Info("the alarm "+a.GetAlarm().String()+" was cleared", "event", "alarm_cleared")
+			m.Log.Info("the alarm "+a.GetAlarm().String()+" was cleared", "event", "alarm_cleared")
 		}
 	}
 	return now

@@ -2,16 +2,51 @@ package server
 
 import (
 	"context"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/gateway"
+	"github.com/musterhq/muster/server/internal/listener"
+	"github.com/musterhq/muster/server/internal/lockapi"
+	"github.com/musterhq/muster/server/internal/metrics"
 )
 
 // idleTimeout bounds how long a stopping server waits for clients that keep a stream
 // open, or don't read their responses.
 const idleTimeout = 300 * time.Millisecond
 
+// port holds what serves the client port. It knows in which order these parts must stop.
+type port struct {
+	log     *slog.Logger
+	metrics *metrics.Metrics
+
+	listener  *listener.Splitter
+	grpcBytes listener.ByteCounts
+	httpBytes listener.ByteCounts
+
+	api        *etcdapi.Server
+	inProcess  *gateway.InProcess
+	locks      *lockapi.Server
+	gateway    *gateway.Gateway
+	grpc       *grpc.Server
+	http       *http.Server
+	monitoring *http.Server // on ListenMetrics
+	inFlight   atomic.Int64 // requests to package http that change the cluster, or are unary gRPC calls
+
+	stopping     context.Context // ends when the port accepts no more requests
+	stopRequests context.CancelFunc
+	once         sync.Once
+}
+
 // drain refuses new requests, waits for those in flight until ctx ends, and closes
 // the port. HTTP ends first, because its requests become gRPC calls.
-func (s *Server) drain(ctx context.Context) {
+func (s *port) drain(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.stopRequests()
@@ -67,13 +102,13 @@ func waitWhileActive(ctx context.Context, done <-chan struct{}, activity func() 
 }
 
 // closeHTTP ends all requests to the HTTP server. It may be called more than once.
-func (s *Server) closeHTTP() {
+func (s *port) closeHTTP() {
 	_ = s.http.Close() // errors of closed connections don't matter
 	s.gateway.Close()
 }
 
 // closePort ends all requests of clients. It may be called more than once.
-func (s *Server) closePort() {
+func (s *port) closePort() {
 	s.once.Do(func() {
 		s.inProcess.Close()
 		_ = s.listener.Close() // errors of closed connections don't matter

@@ -1,0 +1,83 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// Client sends requests to a member. If the member responds that a request has failed, the error
+// is an [*Error]. After any other error, it is unknown whether a change was made.
+type Client struct {
+	Addr           string // the member's client address: host:port, or https://host:port
+	User, Password string // for changes while authentication is enabled
+
+	// Do sends a request. Default: the method of [http.DefaultClient].
+	Do func(*http.Request) (*http.Response, error)
+}
+
+// Get requests a path, which may have a query, and decodes the response.
+func Get[Response any](ctx context.Context, c *Client, path string) (response Response, err error) {
+	err = c.send(ctx, http.MethodGet, path, nil, &response)
+	return response, err
+}
+
+// Post requests a change. It sends body as JSON, unless body is nil.
+func (c *Client) Post(ctx context.Context, path string, body any) (done Done, err error) {
+	var encoded []byte
+	if body != nil {
+		if encoded, err = json.Marshal(body); err != nil {
+			return done, err
+		}
+	}
+	err = c.send(ctx, http.MethodPost, path, encoded, &done)
+	return done, err
+}
+
+func (c *Client) send(ctx context.Context, method, path string, body []byte, response any) error {
+	const maxResponseBytes = 64 << 20
+	req, err := http.NewRequestWithContext(ctx, method, cluster.URL(c.Addr)+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	if c.User != "" && method != http.MethodGet { // reading needs no user
+		req.SetBasicAuth(c.User, c.Password)
+	}
+	do := c.Do
+	if do == nil {
+		do = http.DefaultClient.Do
+	}
+	resp, err := do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
+	if err != nil {
+		return err
+	}
+	if resp.StatusCode == http.StatusOK {
+		if err = json.Unmarshal(b, response); err == nil {
+			return nil
+		}
+	} else if refused := new(Error); json.Unmarshal(b, refused) == nil && refused.Code != "" {
+		return refused
+	} else {
+		err = fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(b[:min(len(b), 200)]))
+	}
+	return fmt.Errorf("the server at %s is not the client port of a member: %w", c.Addr, err)
+}
+
+// query returns a query with one parameter, or "" if the value is empty.
+func query(name, value string) string {
+	if value == "" {
+		return ""
+	}
+	return "?" + name + "=" + url.QueryEscape(value)
+}

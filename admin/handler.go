@@ -1,0 +1,132 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// Node has the methods of *muster.Node that a [Handler] uses. More may be added, so a program that
+// changes some of them should embed the node in its type.
+type Node interface {
+	Explains
+	ReadIndex(ctx context.Context) (uint64, error)
+	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
+	Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error)
+	Promote(ctx context.Context, id cluster.NodeID) error
+	Remove(ctx context.Context, id cluster.NodeID) error
+	RemoveBelowFloor(ctx context.Context, id cluster.NodeID) error
+	Leave(ctx context.Context) error
+	LeaveBelowFloor(ctx context.Context) error
+	Transfer(ctx context.Context, to cluster.NodeID) error
+	AbandonGenesis(ctx context.Context, gone []string) error
+	SetPolicy(ctx context.Context, settings map[string]string, why string) error
+	Plan(ctx context.Context, suppose string) (event.Forecast, error)
+}
+
+// Config configures a [Handler]. Only Node is required.
+type Config struct {
+	Node    Node
+	Timeout time.Duration    // of a request that waits for the cluster; default: 7 s
+	Events  *Recorder        // for /v1/events; default: no events
+	Disk    func() DiskUsage // measures this member for /v1/disk; default: all figures are 0
+	PeerTLS bool             // members speak TLS, so the URL of an approved node begins with https
+
+	// RequestType is the type of the requests that the members' handlers send each other. Register
+	// [Handler.Answer] for it in the node's [muster.RequestMux].
+	RequestType byte
+	// PeerTimeout is how long the handler waits for another member. Default: 1 s.
+	PeerTimeout time.Duration
+	// Fallback returns a client for a member that refuses these requests, because it runs an earlier
+	// release. Default: that member's figures are missing.
+	Fallback func(cluster.Member) (*Client, error)
+}
+
+// Handler serves the routes under /v1/. It does not authenticate: the program must decide who may
+// send POST requests, which change the cluster.
+type Handler struct {
+	cfg  Config
+	node Node
+	mux  http.ServeMux
+}
+
+// NewHandler returns a handler with the routes that every node has.
+func NewHandler(cfg Config) *Handler {
+	cfg.Timeout, cfg.PeerTimeout = cmp.Or(cfg.Timeout, 7*time.Second), cmp.Or(cfg.PeerTimeout, time.Second)
+	h := &Handler{cfg: cfg, node: cfg.Node}
+	h.handle("GET /v1/status", h.status)
+	h.handle("GET /v1/disk", h.disk)
+	h.handle("GET /v1/why", h.why)
+	h.handle("GET /v1/events", h.events)
+	h.Handle("GET /v1/plan", h.plan)
+	h.Handle("GET /v1/policy", h.policy)
+	h.Handle("POST /v1/policy", h.setPolicy)
+	h.Handle("POST /v1/members/{id}/remove", h.remove)
+	h.Handle("POST /v1/members/{id}/promote", h.promote)
+	h.Handle("POST /v1/approve", h.approve)
+	h.Handle("POST /v1/leave", h.leave)
+	h.Handle("POST /v1/transfer", h.transfer)
+	h.Handle("POST /v1/abandon-genesis", h.abandonGenesis)
+	return h
+}
+
+// A Func handles a request. Its result is sent as JSON, or its error as an [Error].
+type Func func(ctx context.Context, r *http.Request) (any, error)
+
+// Handle adds a route, with a pattern of [http.ServeMux]. The context of f ends after Config.Timeout.
+func (h *Handler) Handle(pattern string, f Func) {
+	h.handle(pattern, func(ctx context.Context, r *http.Request) (any, error) {
+		ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
+		defer cancel()
+		return f(ctx, r)
+	})
+}
+
+// handle adds a route that limits its own time.
+func (h *Handler) handle(pattern string, f Func) {
+	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		response, err := f(r.Context(), r)
+		code := http.StatusOK
+		if err != nil {
+			code, response = h.errorResponse(err)
+		}
+		WriteJSON(w, code, response)
+	})
+}
+
+// ServeHTTP implements http.Handler.
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.mux.ServeHTTP(w, r) }
+
+// ReadJSON decodes the body of a request into v. An empty body leaves v unchanged.
+func ReadJSON(r *http.Request, v any) error {
+	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<20)).Decode(v); err != nil && err != io.EOF {
+		return fmt.Errorf("%w: the body must be a JSON object of at most 1 MiB: %w", muster.ErrConfig, err)
+	}
+	return nil
+}
+
+// WriteJSON responds with a status code, and with v as JSON.
+func WriteJSON(w http.ResponseWriter, code int, v any) {
+	b, err := json.Marshal(v)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(code)
+	_, _ = w.Write(append(b, '\n')) // it fails when the client has disconnected
+}
+
+// isSet reports whether a parameter of the query is present and neither 0 nor false.
+func isSet(r *http.Request, name string) bool {
+	v := r.URL.Query().Get(name)
+	return v != "" && v != "0" && v != "false"
+}

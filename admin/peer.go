@@ -1,0 +1,107 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"sync"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+)
+
+// peerResponse is the response to a request between members. The request is the path and query of
+// a GET request. Members may run different releases, so both formats must stay compatible.
+type peerResponse[T any] struct {
+	Body  T      `json:"body"`
+	Error *Error `json:"error,omitempty"`
+}
+
+// Answer handles a request from the handler of another member. It is a [muster.RequestHandler].
+func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) ([]byte, error) {
+	u, err := url.ParseRequestURI(string(request))
+	if err != nil {
+		return nil, err
+	}
+	// The routes are listed, because changes must pass the program's authentication.
+	var response peerResponse[any]
+	switch u.Path {
+	case "/v1/status":
+		response.Body = h.node.Status()
+	case "/v1/disk":
+		response.Body = h.ownDisk()
+	case "/v1/plan":
+		if response.Body, err = h.node.Plan(ctx, u.Query().Get("if")); err != nil {
+			_, response.Error = h.errorResponse(err)
+		}
+	default:
+		return nil, fmt.Errorf("%w: %s is not served to members", muster.ErrRefused, u.Path)
+	}
+	return json.Marshal(response)
+}
+
+// ask requests a path from another member. An error that the member responds with is an [*Error].
+func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) (body T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.PeerTimeout)
+	defer cancel()
+	b, err := h.node.Ask(ctx, m.ID, append([]byte{h.cfg.RequestType}, path...))
+	if errors.Is(err, muster.ErrRefused) && h.cfg.Fallback != nil {
+		c, err := h.cfg.Fallback(m)
+		if err != nil {
+			return body, err
+		}
+		body, err = Get[T](ctx, c, path)
+		if _, unanswered := errors.AsType[*url.Error](err); unanswered {
+			err = h.noAnswer(m.ClientAddr, err)
+		}
+		return body, err
+	}
+	if err != nil {
+		return body, h.noAnswer(m.PeerAddr, err)
+	}
+	var response peerResponse[T]
+	if err = json.Unmarshal(b, &response); err == nil && response.Error != nil {
+		err = response.Error
+	}
+	return response.Body, err
+}
+
+// noAnswer returns a short error for a request to addr that got no response. It doesn't wrap err:
+// the request changes nothing, so its outcome is never unknown.
+func (h *Handler) noAnswer(addr string, err error) error {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("%w at %s within %s", errNoAnswer, addr, h.cfg.PeerTimeout)
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		err = op.Err
+	} else if u, ok := errors.AsType[*url.Error](err); ok {
+		err = u.Err
+	}
+	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, err.Error())
+}
+
+// askAll requests a path from all other members at once, and calls own for this one. The results are
+// in the order of st.Members. id returns the member that a response is from.
+func askAll[T any](
+	ctx context.Context, h *Handler, st *cluster.Status, path string, own func() T, id func(T) cluster.NodeID,
+) ([]T, []error) {
+	bodies, errs := make([]T, len(st.Members)), make([]error, len(st.Members))
+	var group sync.WaitGroup
+	for i, m := range st.Members {
+		group.Go(func() {
+			if m.ID == st.Self.ID {
+				bodies[i] = own()
+				return
+			}
+			bodies[i], errs[i] = ask[T](ctx, h, m.Member, path)
+			if errs[i] == nil && id(bodies[i]) != m.ID { // a client port doesn't check whom a request is for
+				errs[i] = fmt.Errorf("another node responds at %s: %s", m.ClientAddr, id(bodies[i]))
+			}
+		})
+	}
+	group.Wait()
+	return bodies, errs
+}

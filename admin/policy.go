@@ -1,0 +1,90 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// PolicyAnswer is the response to GET /v1/policy.
+type PolicyAnswer struct {
+	Settings map[string]string `json:"settings"` // by the keys of cluster.Policy; an empty value stands for the default
+	Index    uint64            `json:"index"`    // the log index that this member has applied
+}
+
+// PolicyEdit is the body of POST /v1/policy.
+type PolicyEdit struct {
+	Settings map[string]string `json:"settings"` // the settings to change; an empty value restores the default
+	Why      string            `json:"why,omitempty"`
+}
+
+// Policy returns the settings by which the cluster changes its members.
+func (c *Client) Policy(ctx context.Context) (PolicyAnswer, error) {
+	return Get[PolicyAnswer](ctx, c, "/v1/policy")
+}
+
+func (h *Handler) policy(context.Context, *http.Request) (any, error) {
+	st := h.node.Status()
+	if st.ClusterID.IsZero() {
+		return nil, muster.ErrNotMember
+	}
+	out := PolicyAnswer{Settings: map[string]string{}, Index: st.Applied}
+	for _, key := range cluster.PolicyKeys() {
+		out.Settings[key] = st.Policy.Get(key)
+	}
+	return out, nil
+}
+
+// SetPolicy changes settings of the policy. See [muster.Node.SetPolicy].
+func (c *Client) SetPolicy(ctx context.Context, edit PolicyEdit) (Done, error) {
+	return c.Post(ctx, "/v1/policy", edit)
+}
+
+func (h *Handler) setPolicy(ctx context.Context, r *http.Request) (any, error) {
+	var edit PolicyEdit
+	if err := ReadJSON(r, &edit); err != nil || len(edit.Settings) == 0 {
+		return nil, fmt.Errorf(`%w: want a JSON object with the settings to change, such as {"settings":{"target-voters":"5"}}`,
+			muster.ErrConfig)
+	}
+	if _, err := h.node.Status().Policy.Edited(edit.Settings); err != nil { // needs no leader to find out
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	if err := h.node.SetPolicy(ctx, edit.Settings, edit.Why); err != nil {
+		return nil, fmt.Errorf("change the policy: %w", err)
+	}
+	return Done{Done: event.PolicyChanged{Settings: edit.Settings}.Text()}, nil
+}
+
+// Plan returns the membership changes that the cluster would make next. See [muster.Node.Plan].
+func (c *Client) Plan(ctx context.Context, suppose string) (event.Forecast, error) {
+	return Get[event.Forecast](ctx, c, "/v1/plan"+query("if", suppose))
+}
+
+// plan returns the next membership change. Only the leader knows it, so other
+// members pass the request on.
+func (h *Handler) plan(ctx context.Context, r *http.Request) (any, error) {
+	suppose := r.URL.Query().Get("if")
+	forecast, err := h.node.Plan(ctx, suppose)
+	if !errors.Is(err, muster.ErrNotLeader) {
+		return forecast, err
+	}
+	st := h.node.Status()
+	if st.ClusterID.IsZero() {
+		return nil, muster.ErrNotMember
+	}
+	leader, ok := st.Member(st.Leader)
+	if !ok || leads(st) || isSet(r, "forwarded") {
+		return nil, fmt.Errorf("%w: only the leader knows the next membership change", muster.ErrNotLeader)
+	}
+	forecast, err = ask[event.Forecast](ctx, h, leader.Member, "/v1/plan?forwarded=1&if="+url.QueryEscape(suppose))
+	if err != nil {
+		return nil, fmt.Errorf("forward the request to the leader %s: %w", leader.Name, err)
+	}
+	return forecast, nil
+}

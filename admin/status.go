@@ -1,0 +1,122 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// ClusterStatus is the response to GET /v1/status?cluster=1, which `muster status`
+// prints: the cluster as one member sees it, and each member's own status.
+type ClusterStatus struct {
+	Cluster    string            `json:"cluster"` // its name
+	ClusterID  cluster.ClusterID `json:"cluster_id"`
+	Leader     cluster.NodeID    `json:"leader"`
+	LeaderName string            `json:"leader_name"`
+	Term       uint64            `json:"term"`
+	Joint      bool              `json:"joint"`
+	From       cluster.NodeID    `json:"from"`    // the member that responds
+	Stage      string            `json:"stage"`   // of that member: blank, promised, accepted, member or removed
+	Members    []MemberLine      `json:"members"` // sorted by ID
+
+	Generation uint64 `json:"generation,omitempty"` // how often the cluster was re-formed
+	Paused     string `json:"paused,omitempty"`     // why the membership is not changed automatically; empty: it is
+}
+
+// MemberLine is one member in a [ClusterStatus].
+type MemberLine struct {
+	ID         cluster.NodeID `json:"id"`
+	Name       string         `json:"name"`
+	Role       cluster.Role   `json:"role"`
+	Leader     bool           `json:"leader"`
+	PeerAddr   string         `json:"peer_addr"`
+	ClientAddr string         `json:"client_addr"`
+	Zone       string         `json:"zone"`
+	Replaces   cluster.NodeID `json:"replaces,omitempty"` // see cluster.Member
+	Term       uint64         `json:"term"`
+	Match      uint64         `json:"match"` // from the leader; 0 if the leader doesn't respond
+	Committed  uint64         `json:"committed"`
+	Applied    uint64         `json:"applied"`
+	First      uint64         `json:"first"`
+	LogBytes   int64          `json:"log_bytes"`
+	Progress   string         `json:"progress,omitempty"`       // from the leader
+	Sent       int64          `json:"snapshot_sent,omitempty"`  // bytes
+	Total      int64          `json:"snapshot_total,omitempty"` // bytes
+	Err        string         `json:"err,omitempty"`            // why the member's own status is missing
+
+	// For how many milliseconds the member's disk or store has been stalled, according
+	// to the member or the leader. See cluster.MemberStatus.
+	DiskStalled  int64 `json:"disk_stalled_ms,omitempty"`
+	ApplyStalled int64 `json:"apply_stalled_ms,omitempty"`
+
+	// Inactive is for how many milliseconds the leader has seen no response or no progress.
+	Inactive int64 `json:"inactive_ms,omitempty"`
+}
+
+// Status returns what the node knows about itself and the cluster.
+func (c *Client) Status(ctx context.Context) (cluster.Status, error) {
+	return Get[cluster.Status](ctx, c, "/v1/status")
+}
+
+// ClusterStatus returns the status of all members.
+func (c *Client) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
+	return Get[ClusterStatus](ctx, c, "/v1/status?cluster=1")
+}
+
+func (h *Handler) status(ctx context.Context, r *http.Request) (any, error) {
+	if isSet(r, "cluster") {
+		return h.ClusterStatus(ctx), nil
+	}
+	return h.node.Status(), nil
+}
+
+// leads reports whether a member is the leader according to its own status.
+func leads(st *cluster.Status) bool { return st.Leader != 0 && st.Leader == st.Self.ID }
+
+// ClusterStatus asks all other members for their status, which takes up to Config.PeerTimeout.
+func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
+	st := h.node.Status()
+	views, errs := askAll(ctx, h, st, "/v1/status",
+		func() cluster.Status { return *st }, func(v cluster.Status) cluster.NodeID { return v.Self.ID })
+	return merge(st, views, errs)
+}
+
+// merge combines this member's status st with the status of each member. views and
+// errs are in the order of st.Members; a view is valid if its error is nil.
+func merge(st *cluster.Status, views []cluster.Status, errs []error) ClusterStatus {
+	out := ClusterStatus{
+		Cluster: st.Cluster, ClusterID: st.ClusterID, Leader: st.Leader, Term: st.Term,
+		Joint: st.Joint, From: st.Self.ID, Stage: st.Stage, Members: []MemberLine{}, Generation: st.Generation,
+		Paused: st.Policy.Paused,
+	}
+	leader := st // the status that has Match and Progress
+	for i := range views {
+		if v := &views[i]; errs[i] == nil && leads(v) && v.Term >= out.Term {
+			leader = v
+			out.Leader, out.Term = v.Leader, v.Term
+		}
+	}
+	for i, m := range st.Members {
+		line := MemberLine{
+			ID: m.ID, Name: m.Name, Role: m.Role, Leader: m.ID == out.Leader,
+			PeerAddr: m.PeerAddr, ClientAddr: m.ClientAddr, Zone: m.Zone, Replaces: m.Replaces,
+		}
+		if line.Leader {
+			out.LeaderName = m.Name
+		}
+		if p, ok := leader.Member(m.ID); ok {
+			line.Match, line.Progress, line.Sent, line.Total = p.Match, p.Progress, p.Sent, p.Total
+			line.DiskStalled, line.ApplyStalled, line.Inactive = p.DiskStalled, p.ApplyStalled, p.Inactive
+		}
+		if v := &views[i]; errs[i] == nil {
+			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes
+			own, _ := v.Member(m.ID)
+			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
+		} else {
+			line.Err = errs[i].Error()
+		}
+		out.Members = append(out.Members, line)
+	}
+	return out
+}

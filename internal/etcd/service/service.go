@@ -1,0 +1,175 @@
+// Package service runs the features that the server adds to its store, such as the expiry of leases
+// or a migration. Each is a package in this folder, with a function that returns a [Service], and one
+// line in server/services.go.
+//
+// A service uses only the store and the library's public API.
+package service
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Types of the requests between members. Members may run different releases, so a value must never
+// change or be reused.
+const (
+	AdminRequest      = 'v' // status, disk usage and plan; see package admin
+	HashRequest       = 'h'
+	ComparisonRequest = 'H'
+	LeaseRequest      = 'L'
+	MigrationRequest  = 'm'
+	TraceRequest      = 't'
+)
+
+// Service is one feature of the server. All fields are optional.
+type Service struct {
+	// Run runs on every member until ctx ends.
+	Run func(ctx context.Context)
+	// Lead runs in each term in which this member leads; see [muster.Node.Lead].
+	Lead func(ctx context.Context, term uint64)
+	// Close is called when Run, Lead and the requests of clients have ended.
+	Close func()
+
+	// Requests handles requests from other members, by type.
+	Requests map[byte]muster.RequestHandler
+	// Routes handles HTTP requests under /v1/, by pattern. docs/api.md must list them.
+	Routes map[string]admin.Func
+	// Why returns reasons for `muster why`. It must not block.
+	Why func() []event.Reason
+	// Gauges reports metrics at each scrape. It must not block.
+	Gauges func(gauge Gauge)
+
+	// CheckData returns an error while this member is known to hold wrong data. The member then
+	// reports itself as unhealthy, and saves no snapshot. CheckData must not block.
+	CheckData func() error
+	// CheckMembers compares the members' data now, and returns an error if it differs.
+	CheckMembers func(ctx context.Context) error
+}
+
+// Gauge reports the value of a metric. The labels are names and values in turn.
+type Gauge = func(name, help string, value float64, labels ...string)
+
+// Node has the methods of *muster.Node that services use.
+type Node interface {
+	Proposer
+	ReadIndex(ctx context.Context) (uint64, error)
+	Ready(ctx context.Context) error
+	Status() *cluster.Status
+	Glance() cluster.Glance
+	Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error
+	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
+	Require(ctx context.Context, feature cluster.Feature) error
+	Transfer(ctx context.Context, to cluster.NodeID) error
+}
+
+// Member is the member on which services run. It combines what they report.
+type Member struct {
+	Context         context.Context // ends when the node has stopped
+	Node            Node
+	Store           *kv.Store
+	Log             *slog.Logger
+	RequestTimeout  time.Duration
+	ElectionTimeout time.Duration
+
+	// Services must be complete before any method is called.
+	Services []Service
+
+	running sync.WaitGroup
+}
+
+// Start registers the handlers of all services, and starts their loops.
+func (m *Member) Start(requests *muster.RequestMux, routes *admin.Handler) {
+	for _, s := range m.Services {
+		for requestType, h := range s.Requests {
+			requests.Handle(requestType, h)
+		}
+		for pattern, f := range s.Routes {
+			routes.Handle(pattern, f)
+		}
+		if s.Run != nil {
+			m.running.Go(func() { s.Run(m.Context) })
+		}
+		if s.Lead != nil {
+			m.running.Go(func() { _ = m.Node.Lead(m.Context, s.Lead) }) // it returns when the node stops
+		}
+	}
+}
+
+// Close waits for the loops to end after m.Context has ended, and closes the services.
+func (m *Member) Close() {
+	m.running.Wait()
+	for _, s := range m.Services {
+		if s.Close != nil {
+			s.Close()
+		}
+	}
+}
+
+// Why returns the reasons of all services.
+func (m *Member) Why() (reasons []event.Reason) {
+	for _, s := range m.Services {
+		if s.Why != nil {
+			reasons = append(reasons, s.Why()...)
+		}
+	}
+	return reasons
+}
+
+// Gauges reports the metrics of all services.
+func (m *Member) Gauges(gauge Gauge) {
+	for _, s := range m.Services {
+		if s.Gauges != nil {
+			s.Gauges(gauge)
+		}
+	}
+}
+
+// CheckData returns the first error of a service's CheckData.
+func (m *Member) CheckData() (err error) {
+	for _, s := range m.Services {
+		if s.CheckData != nil && err == nil {
+			err = s.CheckData()
+		}
+	}
+	return err
+}
+
+// CheckMembers returns the first error of a service's CheckMembers.
+func (m *Member) CheckMembers(ctx context.Context) (err error) {
+	for _, s := range m.Services {
+		if s.CheckMembers != nil && err == nil {
+			err = s.CheckMembers(ctx)
+		}
+	}
+	return err
+}
+
+// Proposer has the method Propose of *muster.Node.
+type Proposer interface {
+	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
+}
+
+// Propose replicates a command of package kv. It returns the error of the node or of the store.
+func Propose(ctx context.Context, node Proposer, timeout time.Duration, command []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	result, err := node.Propose(ctx, command)
+	if err != nil {
+		return err
+	}
+	reply, ok := result.(kv.Reply)
+	if !ok {
+		return fmt.Errorf("the store returned the unexpected type %T", result)
+	}
+	return reply.Err
+}

@@ -1,0 +1,44 @@
+package server
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/service/alarm"
+)
+
+// Deprecated: These types have moved to package admin.
+type (
+	ClusterStatus = admin.ClusterStatus
+	Done          = admin.Done
+	Error         = admin.Error
+	Explains      = admin.Explains
+	MemberLine    = admin.MemberLine
+	Outcome       = admin.Outcome
+	PolicyAnswer  = admin.PolicyAnswer
+	PolicyEdit    = admin.PolicyEdit
+	Recorded      = admin.Recorded
+	WhyAnswer     = admin.WhyAnswer
+)
+
+// Deprecated: These constants have moved to package admin.
+const (
+	DidNotHappen = admin.DidNotHappen
+	Unknown      = admin.Unknown
+)
+
+// Explain returns what a node waits for.
+//
+// Deprecated: Use [admin.Explain].
+func Explain(ctx context.Context, n Explains, all bool) WhyAnswer { return admin.Explain(ctx, n, all) }
+
+// WhyAlarms returns a reason for each alarm: what the alarm prevents, and how to clear it.
+//
+// Deprecated: [Server.Why] includes these reasons.
+func WhyAlarms(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
+	return alarm.Why(st, alarms)
+}
