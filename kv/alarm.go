@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -26,14 +27,14 @@ func (c *cachedState) raisedAlarms() []*pb.AlarmMember {
 func alarmsKey() []byte { return mvcc.MetaKey("alarms") }
 
 // loadAlarms reads the alarms of a database that is being opened.
-func (a *applier) loadAlarms(d *database) error {
-	alarms, err := readAlarms(d.db)
+func (a *applier) loadAlarms(d *engine.Database) error {
+	alarms, err := readAlarms(d.DB)
 	a.cached.alarms.Store(&alarms)
 	return err
 }
 
 func readAlarms(r pebble.Reader) ([]*pb.AlarmMember, error) {
-	stored, _, err := readUnversioned(r, alarmsKey())
+	stored, _, err := engine.Get(r, alarmsKey())
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
@@ -30,45 +31,49 @@ type applier struct {
 	recent      recent
 	prefetched  prefetched
 	cached      *cachedState
-	hub         *watch.Hub // nil: don't notify watches
+	hub         *watch.Hub
 	counters    *opCounters
 	limits      batchLimits
 	writer      mvcc.Writer
-	stateBuf    [stateLen]byte // used by writeBatch
+	stateBuf    [engine.StateLen]byte // used by writeBatch
 
 	onCommit      func(time.Duration) // Options.OnCommit
 	summaryLimits mvcc.SummaryLimits  // zero: the defaults
 
-	database       *database // the database that Apply writes to
-	wanted         bool      // a caller waits for the response of the current command
-	baseRevision   int64     // revision before the current command
-	firstChange    int       // len(pending.changes) before the current command
-	changeCount    int       // changes of the current command, including those in partial batches
-	partialBatches int       // number of partial batches that the current Apply call has written
-	spansCalls     bool      // a migration makes changes visible in another Apply call than the one that stores them
-	detachedKeys   int       // number of keys that the current Apply call has detached from leases
+	database       *engine.Database // the database that Apply writes to
+	wanted         bool             // a caller waits for the response of the current command
+	baseRevision   int64            // revision before the current command
+	firstChange    int              // len(pending.changes) before the current command
+	changeCount    int              // changes of the current command, including those in partial batches
+	partialBatches int              // number of partial batches that the current Apply call has written
+	spansCalls     bool             // a migration makes changes visible in another Apply call than the one that stores them
+	detachedKeys   int              // number of keys that the current Apply call has detached from leases
 }
 
 // attach makes the applier use the database d, and loads its leases, alarms, users
 // and roles into memory. Nothing may have been applied to d since it was opened.
-func (a *applier) attach(d *database) error {
+func (a *applier) attach(d *engine.Database) error {
 	a.database = d
-	a.view = view{Reader: mvcc.Reader{DB: d.db}, uncommitted: &a.pending, memory: unlimited()}
-	a.disk = mvcc.Reader{DB: d.db, OnDisk: true}
-	a.recent = newRecent(d.state.Load().applied)
-	if err := errors.Join(a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d), a.loadMigration(d)); err != nil {
+	a.view = view{Reader: mvcc.Reader{DB: d.DB}, uncommitted: &a.pending, memory: unlimited()}
+	a.disk = mvcc.Reader{DB: d.DB, OnDisk: true}
+	a.recent = newRecent(d.State.Load().Applied)
+	migration, err := engine.ReadMigration(d.DB)
+	if err = errors.Join(err, a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d)); err != nil {
 		return err
 	}
+	st := *d.State.Load()
+	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
+	d.State.Store(&st)
 	// A migration stores versions above the current revision.
-	newest := max(d.state.Load().current, a.cached.migration.Last.Revision)
-	d.summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
-	a.Summary = d.summary
+	newest := max(st.Current, migration.Last.Revision)
+	d.Summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
+	a.Summary = d.Summary
 	return nil
 }
 
 // apply executes the commands of one Apply call.
 func (a *applier) apply(through uint64, entries []statemachine.Entry) (results []statemachine.Result, err error) {
-	if at := a.database.state.Load().applied; through < at || len(entries) > 0 && entries[0].Index <= at {
+	if at := a.database.State.Load().Applied; through < at || len(entries) > 0 && entries[0].Index <= at {
 		return nil, fmt.Errorf("apply up to index %d: index %d is already applied", through, at)
 	}
 	defer func() {
@@ -92,25 +97,25 @@ func (a *applier) apply(through uint64, entries []statemachine.Entry) (results [
 			results[i] = reply
 		}
 	}
-	return results, a.commit(&state{applied: through, current: a.baseRevision, compacted: a.compacted})
+	return results, a.commit(&engine.State{Applied: through, Current: a.baseRevision, Compacted: a.compacted})
 }
 
 // start prepares for the commands of one Apply call.
 func (a *applier) start() error {
-	st := a.database.state.Load()
-	a.rev, a.baseRevision, a.compacted = st.current, st.current, st.compacted
+	st := a.database.State.Load()
+	a.rev, a.baseRevision, a.compacted = st.Current, st.Current, st.Compacted
 	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.added = 0, 0, 0, 0
 	a.spansCalls = false
-	a.Indexed = a.database.index.complete()
+	a.Indexed = a.database.Index.Complete()
 	a.disk.Indexed = a.Indexed
-	if !a.database.flushed.Swap(false) {
+	if !a.database.Flushed.Swap(false) {
 		return nil
 	}
-	durable, err := a.database.durable()
+	durable, err := a.database.Durable()
 	if err != nil {
 		return err
 	}
-	a.recent.flushed(durable.applied, st.applied)
+	a.recent.flushed(durable, st.Applied)
 	return nil
 }
 

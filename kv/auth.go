@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // Auth holds all users, roles and permissions at one point of the log, and whether
@@ -43,34 +44,22 @@ func (noTokens) ForgetAll()           {}
 // Changes of users and changes of keys become visible in the order of the log. So if the
 // revision of Auth is the same before and after a read, these permissions applied to the data
 // that was read.
-func (s *Store) Auth() *Auth {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.live == nil {
-		return auth.New()
-	}
-	return s.live.state.Load().auth
-}
+func (s *Store) Auth() *Auth { return s.engine.State().Auth }
 
 func readAuth(r pebble.Reader) (*Auth, error) {
 	return auth.Load(func(lower, upper []byte, visit func(key, value []byte) error) error {
-		return scanUnversioned(r, lower, upper, visit)
+		return engine.Scan(r, lower, upper, visit)
 	})
 }
 
 // loadAuth reads the users and roles of a database that is being opened.
-func (a *applier) loadAuth(d *database) error {
-	loaded, err := readAuth(d.db)
+func (a *applier) loadAuth(d *engine.Database) error {
+	loaded, err := readAuth(d.DB)
 	if err != nil {
 		return err
 	}
 	a.cached.auth = loaded
-	st := *d.state.Load()
-	st.auth = loaded
-	d.state.Store(&st)
-	if a.cached.tokens != nil {
-		a.cached.tokens.ForgetAll() // this member may have missed changes of users
-	}
+	a.cached.tokens.ForgetAll() // this member may have missed changes of users
 	return nil
 }
 

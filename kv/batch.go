@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -22,12 +23,12 @@ import (
 //
 // After a crash, the database may contain partial batches of an unfinished call. It
 // is marked as such, and is cleaned up when it is next opened (see
-// Store.removeUnfinished). Then the log is applied again. Revisions, the order of
+// engine.Engine.RemoveUnfinished). Then the log is applied again. Revisions, the order of
 // events and all other state are independent of how the changes were divided into
 // batches.
 //
 // Once a command has written a partial batch, it can't be refused any more. So
-// commands are validated before they write anything; see opOrder for a case where
+// commands are validated before they write anything; see checkDeletedBefore for a case where
 // this needs an additional check.
 
 // batchLimits bound the memory of an Apply call. Above these limits, its changes are
@@ -73,8 +74,8 @@ func (a *applier) writePartialBatch() error {
 	if len(a.pending.changes) == 0 {
 		return nil
 	}
-	st := *a.database.state.Load()
-	st.unfinished = true
+	st := *a.database.State.Load()
+	st.Unfinished = true
 	size, err := a.writeBatch(&st)
 	if err != nil {
 		return fmt.Errorf("write a part of revision %d: %w", a.baseRevision+1, err)
@@ -93,27 +94,22 @@ func (a *applier) writePartialBatch() error {
 // commit ends an Apply call by writing its remaining changes and st to Pebble in one
 // batch. Then it makes all changes of the call visible to readers, including those
 // written in earlier batches.
-func (a *applier) commit(st *state) error {
+func (a *applier) commit(st *engine.State) error {
 	if _, err := a.writeBatch(st); err != nil {
-		return fmt.Errorf("write revisions up to %d: %w", st.current, err)
+		return fmt.Errorf("write revisions up to %d: %w", st.Current, err)
 	}
-	st.auth, st.migration = a.cached.auth, a.cached.migration
-	compacted := st.compacted != a.database.state.Load().compacted
-	a.database.state.Store(st)
+	st.Auth, st.Migration = a.cached.auth, a.cached.migration
+	a.database.Publish(st)
 	a.cached.leases.publish()
-	if compacted && a.database.purger != nil {
-		a.database.purger.notify()
-	}
-	if a.hub != nil {
-		a.hub.Publish(a.pending.changes, a.partialBatches == 0 && !a.spansCalls, st.current)
-	}
+	// Watches are told last, so that a client that gets an event can read its revision.
+	a.hub.Publish(a.pending.changes, a.partialBatches == 0 && !a.spansCalls, st.Current)
 	return nil
 }
 
 // writeBatch writes the pending changes and the state to Pebble in one batch, and returns
 // its size. Only the last batch of an Apply call includes the unversioned records, such
 // as leases and alarms.
-func (a *applier) writeBatch(st *state) (size int, err error) {
+func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	changes := a.pending.changes
 	if len(changes) > maxKeptChanges { // too large for a pooled batch: allocate all memory at once
 		size = 1 << 10
@@ -122,21 +118,20 @@ func (a *applier) writeBatch(st *state) (size int, err error) {
 		}
 	}
 	b := a.DB.NewBatchWithSize(size)
-	defer closeQuietly(b)
+	defer b.Close()
 	d := a.database
-	d.lockWrites()
-	defer d.unlockWrites()
-	if d.index.noteChanges(changes) && d.purger != nil {
-		d.purger.notify()
-	}
-	a.writer.Indexed = d.index.maintained()
+	// The index must not change its phase before the batch is applied, or the batch would lack entries.
+	d.LockWrites()
+	defer d.UnlockWrites()
+	d.NoteChanges(changes)
+	a.writer.Indexed = d.Index.Maintained()
 	if err := a.writer.Write(b, changes); err != nil {
 		return 0, err
 	}
-	if err := d.index.setState(b, st.append(a.stateBuf[:0])); err != nil {
+	if err := d.Index.SetState(b, st.Append(a.stateBuf[:0])); err != nil {
 		return 0, err
 	}
-	if !st.unfinished {
+	if !st.Unfinished {
 		if err := a.unversioned.encode(b); err != nil {
 			return 0, err
 		}
@@ -149,84 +144,12 @@ func (a *applier) writeBatch(st *state) (size int, err error) {
 		a.onCommit(time.Since(started))
 	}
 	if a.pending.imported && len(changes) > 0 {
-		d.summary.Reset(changes[len(changes)-1].Main)
+		d.Summary.Reset(changes[len(changes)-1].Main)
 	} else {
-		d.summary.Apply(changes)
+		d.Summary.Apply(changes)
 	}
-	d.unflushed.Add(int64(b.Len()))
+	d.Unflushed.Add(int64(b.Len()))
 	a.cached.written.Add(int64(b.Len()))
 	a.recent.add(changes)
 	return b.Len(), nil
-}
-
-// removeUnfinished durably removes the key versions written by an Apply call that a crash
-// has interrupted. It finds the versions through the event log. This needs little memory,
-// and about as much time as the writes took. An interrupted removal is continued by the
-// next call.
-func (s *Store) removeUnfinished(d *database) error {
-	st := *d.state.Load()
-	if !st.unfinished {
-		return nil
-	}
-	if err := d.removeAfter(st.current); err != nil {
-		return fmt.Errorf("database %s: remove unfinished writes after revision %d: %w", d.name, st.current, err)
-	}
-	st.unfinished = false
-	b := d.db.NewBatch()
-	defer closeQuietly(b)
-	if err := d.index.setState(b, st.append(nil)); err != nil {
-		return err
-	}
-	if err := d.db.Apply(b, pebble.NoSync); err != nil {
-		return err
-	}
-	d.state.Store(&st)
-	return s.flush(d)
-}
-
-// removeBatchBytes is the approximate size of one batch of deletes.
-const removeBatchBytes = 1 << 20
-
-func (d *database) removeAfter(current int64) error {
-	migration, err := readMigration(d.db)
-	if err != nil {
-		return err
-	}
-	// Keep what earlier, finished calls have stored for a migration.
-	from := migration.Last.Next(max(migration.Last.Revision, current+1))
-	b := d.db.NewBatch()
-	defer closeQuietly(b)
-	var events []mvcc.Event
-	var key []byte
-	lower, upper := mvcc.EventBounds(mvcc.Revision{Main: from.Revision, Sub: from.Sub})
-	err = mvcc.VisitEntries(d.db, lower, upper, func(it *pebble.Iterator) (bool, error) {
-		record, err := it.ValueAndErr()
-		if err != nil {
-			return false, err
-		}
-		if events, err = mvcc.AppendEvents(events[:0], it.Key(), record); err != nil {
-			return false, err
-		}
-		for _, e := range events {
-			key = mvcc.AppendSuffix(mvcc.AppendPrefix(key[:0], e.Key), e.Revision)
-			if err := d.deleteVersion(b, key); err != nil {
-				return false, err
-			}
-		}
-		// Delete the log record in the same batch as the last of its versions, so
-		// that no version is left without a record.
-		if err := b.Delete(it.Key(), nil); err != nil {
-			return false, err
-		}
-		it.Next()
-		if b.Len() < removeBatchBytes {
-			return true, nil
-		}
-		defer b.Reset()
-		return true, d.db.Apply(b, pebble.NoSync)
-	})
-	if err != nil {
-		return err
-	}
-	return d.db.Apply(b, pebble.NoSync)
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/etcd/backup"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -57,7 +58,7 @@ func (w *world) crashDuringApply() {
 			return nil
 		}
 		if w.rnd.IntN(4) > 0 {
-			must(w.t, s.flush(s.live))
+			must(w.t, s.engine.Flush(s.engine.Live()))
 		}
 		after = w.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: pick(w.rnd, 0, 50, 100), RNG: w.rnd})
 		return errCrash
@@ -84,7 +85,7 @@ func newDriverWithKeys(t *testing.T, disk vfs.FS) *driver {
 	t.Helper()
 	d := &driver{TB: t, Store: New(smallOptions(disk))}
 	must(t, disk.MkdirAll("kv", 0o755))
-	must(t, syncDir(disk, ""))
+	must(t, engine.SyncDir(disk, ""))
 	_, err := d.Open("kv")
 	must(t, err)
 	d.do(&pb.LeaseGrantRequest{ID: 7, TTL: 60})
@@ -173,7 +174,7 @@ func TestPartialBatches(t *testing.T) {
 			must(t, d.Store.Prepare())
 			before, batches := describe(t, d.Store), 0
 			d.usePartialBatches(func(bytes int) error {
-				if batches++; bytes > 1000+100+stateLen {
+				if batches++; bytes > 1000+100+engine.StateLen {
 					t.Errorf("partial batch of %d bytes", bytes)
 				}
 				if got := describe(t, d.Store); got != before {
@@ -257,7 +258,7 @@ func TestCrashBetweenPartialBatches(t *testing.T) {
 			index := d.index
 			var crashes []*vfs.MemFS
 			d.usePartialBatches(func(int) error {
-				must(t, d.flush(d.live))
+				must(t, d.engine.Flush(d.engine.Live()))
 				crashes = append(crashes, mem.CrashClone(vfs.CrashCloneCfg{}))
 				return nil
 			})

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -124,12 +125,12 @@ func collectCrashes(t *testing.T, log *script, seed uint64) (found []crashState)
 	mkdir := func(dir string) {
 		t.Helper()
 		must(t, disk.MkdirAll(dir, 0o755))
-		must(t, syncDir(disk.Pebble(), ""))
+		must(t, engine.SyncDir(disk.Pebble(), ""))
 	}
 	start := func(dir string) *Store {
 		t.Helper()
 		s := New(smallOptions(disk.Pebble()))
-		s.purge = purgeLimits{window: 3000, batch: 300}
+		s.engine.Purge = engine.PurgeLimits{Window: 3000, Batch: 300}
 		_, err := s.Open(dir)
 		must(t, err)
 		return s

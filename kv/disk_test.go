@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -37,7 +38,7 @@ func writesTable(op errorfs.Op) bool {
 func openOn(t *testing.T, disk vfs.FS) *driver {
 	t.Helper()
 	d := &driver{TB: t, Store: New(smallOptions(disk))}
-	d.retryDelay = time.Millisecond
+	d.engine.RetryDelay = time.Millisecond
 	must(t, disk.MkdirAll("kv", 0o755))
 	_, err := d.Open("kv")
 	must(t, err)
@@ -182,7 +183,7 @@ func TestHarmlessErrors(t *testing.T) {
 		if asked.Load() == 0 {
 			t.Error("the engine did not ask for the free space")
 		}
-		must(t, d.failure())
+		must(t, d.engine.Failure())
 		must(t, d.Close())
 	})
 	t.Run("compaction on a full disk", func(t *testing.T) {
@@ -206,7 +207,7 @@ func TestHarmlessErrors(t *testing.T) {
 		no.Store(uintptr(syscall.EDQUOT))
 		ctx, cancel := context.WithCancel(t.Context())
 		compacted := make(chan error)
-		go func() { compacted <- d.live.db.Compact(ctx, []byte{0}, []byte{0xff}, false) }()
+		go func() { compacted <- d.engine.Live().DB.Compact(ctx, []byte{0}, []byte{0xff}, false) }()
 		<-refused
 		cancel() // Compact may wait for an automatic compaction, which is repeated while the disk is full
 		if err := <-compacted; !errors.Is(err, syscall.EDQUOT) && !errors.Is(err, context.Canceled) {
@@ -296,7 +297,7 @@ func TestFailedSyncEndsRestore(t *testing.T) {
 func openFilledStore(t *testing.T, disk vfs.FS, dir, value string, n int) *Store {
 	t.Helper()
 	must(t, disk.MkdirAll(dir, 0o755))
-	must(t, syncDir(disk, disk.PathDir(dir)))
+	must(t, engine.SyncDir(disk, disk.PathDir(dir)))
 	s := New(smallOptions(disk))
 	_, err := s.Open(dir)
 	must(t, err)
@@ -315,7 +316,7 @@ func openFilledStore(t *testing.T, disk vfs.FS, dir, value string, n int) *Store
 func TestIndexAndDataAreDurableTogether(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	must(t, disk.MkdirAll("kv", 0o755))
-	must(t, syncDir(disk, ""))
+	must(t, engine.SyncDir(disk, ""))
 	s := New(smallOptions(disk))
 	_, err := s.Open("kv")
 	must(t, err)
@@ -360,14 +361,14 @@ func TestCrashDuringRestore(t *testing.T) {
 		return nil
 	}))
 	must(t, mem.MkdirAll("image", 0o755))
-	must(t, syncDir(mem, ""))
+	must(t, engine.SyncDir(mem, ""))
 	other := openFilledStore(t, disk, "other", "new", newIndex)
 	must(t, other.Checkpoint("image"))
 	must(t, other.Close())
 	s := openFilledStore(t, disk, "kv", "old", oldIndex)
 	must(t, s.Prepare())
 	// An open read keeps the old database from being deleted meanwhile.
-	h, err := s.acquire()
+	h, err := s.engine.Acquire()
 	must(t, err)
 	armed.Store(true)
 	must(t, s.Restore("image", newIndex))
@@ -375,7 +376,7 @@ func TestCrashDuringRestore(t *testing.T) {
 	mu.Lock()
 	after = append(after, mem.CrashClone(vfs.CrashCloneCfg{}))
 	mu.Unlock()
-	h.release()
+	h.Release()
 	must(t, s.Close())
 
 	seen := map[uint64]int{}
@@ -460,7 +461,7 @@ func TestOpenRefusesDamage(t *testing.T) {
 	torn, gone := "db-0000", "db-000009\n"
 	damage("CURRENT is damaged", &torn)
 	damage("which does not exist", &gone)
-	if _, err := disk.Stat("kv/" + firstDB); err != nil {
+	if _, err := disk.Stat("kv/" + engine.FirstDB); err != nil {
 		t.Errorf("the database was changed: %v", err)
 	}
 }
@@ -507,7 +508,7 @@ func TestNoCurrent(t *testing.T) {
 // the newest one that the engine supports.
 func TestEngineFormat(t *testing.T) {
 	d := newDriver(t)
-	if is := d.live.db.FormatMajorVersion(); is != 24 {
+	if is := d.engine.Live().DB.FormatMajorVersion(); is != 24 {
 		t.Errorf("the engine's files have format %d, want 24, which the previous release can read", is)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/kv/internal/auth"
-	"github.com/musterhq/muster/kv/internal/watch"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // These errors reject a request. They are etcd's own gRPC errors, so that a server can
@@ -87,5 +87,9 @@ var (
 	ErrLeaseTerm = errors.New("kv: lease command of a former leader, or older than the last checkpoint")
 
 	// ErrClosed is returned if the store has not been opened or is closed.
-	ErrClosed = watch.ErrClosed
+	ErrClosed = engine.ErrClosed
 )
+
+// IsDamage reports whether an operation of a store failed because a file is damaged or
+// missing. A read that failed in this way can be repeated at another member.
+func IsDamage(err error) bool { return engine.IsDamage(err) }

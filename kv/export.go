@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -35,10 +36,10 @@ func (e *Export) Close() error { return errors.Join(e.file.Close(), os.RemoveAll
 // remove it.
 func (s *Store) MkdirTemp() (string, error) {
 	parent := s.opt.TempDir
-	if parent == "" && s.opt.FS == osFS {
-		parent = s.dir
+	if parent == "" && s.opt.FS == engine.OS {
+		parent = s.engine.Dir
 	}
-	return os.MkdirTemp(parent, backupPrefix+"tmp")
+	return os.MkdirTemp(parent, engine.TempPrefix+"tmp")
 }
 
 // Export copies everything that was applied before the call to a temporary file, without
@@ -91,11 +92,11 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 			progress(int(min(100, 50*(added+written)/max(total, 1))))
 		}
 	}
-	err = s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
+	err = s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
 		if exported, err = exportState(sn, st); err != nil {
 			return err
 		}
-		err := eachVersion(ctx, sn, st.current, st.compacted, withEvents, func(c mvcc.Change) error {
+		err := eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
 			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
 			return nil
 		})
@@ -103,7 +104,7 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 			return err
 		}
 		kv := &mvccpb.KeyValue{}
-		return eachVersion(ctx, sn, st.current, st.compacted, withEvents, func(c mvcc.Change) error {
+		return eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
 			if added++; added%256 == 0 {
 				report(0)
 			}
@@ -119,13 +120,13 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 }
 
 // exportState reads everything except the keys.
-func exportState(r pebble.Reader, st *state) (etcdsnap.State, error) {
-	out := etcdsnap.State{Revision: st.current, Compacted: st.compacted}
+func exportState(r pebble.Reader, st *engine.State) (etcdsnap.State, error) {
+	out := etcdsnap.State{Revision: st.Current, Compacted: st.Compacted}
 	alarms, alarmErr := readAlarms(r)
 	users, authErr := readAuth(r)
 	leaseErr := eachLease(r, func(l Lease) { out.Leases = append(out.Leases, etcdsnap.Lease(l)) })
 	if err := cmp.Or(alarmErr, authErr, leaseErr); err != nil {
-		return out, fmt.Errorf("read revision %d: %w", st.current, err)
+		return out, fmt.Errorf("read revision %d: %w", st.Current, err)
 	}
 	out.Alarms, out.Auth = alarms, exportAuth(users)
 	return out, nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -31,14 +32,14 @@ type KeysHash struct {
 // [ErrClosed], and those of ctx and of the disk.
 func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 	var out KeysHash
-	err := s.hash(ctx, func(sn *pebble.Snapshot, st *state) error {
-		out = KeysHash{Revision: rev, Compacted: st.compacted, Current: st.current}
+	err := s.hash(ctx, func(sn *pebble.Snapshot, st *engine.State) error {
+		out = KeysHash{Revision: rev, Compacted: st.Compacted, Current: st.Current}
 		switch {
 		case rev <= 0:
-			out.Revision = st.current
-		case rev < st.compacted:
+			out.Revision = st.Current
+		case rev < st.Compacted:
 			return ErrCompacted
-		case rev > st.current:
+		case rev > st.Current:
 			return ErrFutureRev
 		}
 		h := newHash()
@@ -54,10 +55,10 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (KeysHash, error) {
 // and roles. Members that have applied the same commands return the same checksum.
 // Hash reads the whole store.
 func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
-	err = s.hash(ctx, func(sn *pebble.Snapshot, st *state) error {
-		rev = st.current
+	err = s.hash(ctx, func(sn *pebble.Snapshot, st *engine.State) error {
+		rev = st.Current
 		h := newHash()
-		if err := hashVersions(ctx, h, sn, st.current, st.compacted); err != nil {
+		if err := hashVersions(ctx, h, sn, st.Current, st.Compacted); err != nil {
 			return err
 		}
 		if err := hashUnversioned(ctx, h, sn, mvcc.UnversionedSpaces()); err != nil {
@@ -74,14 +75,14 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 // checksum for the same index, whichever releases have applied the entries. HashState reads
 // no keys. The index is 0 while a large write is being applied.
 func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err error) {
-	err = s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
-		if st.unfinished {
+	err = s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+		if st.Unfinished {
 			return nil
 		}
 		h := newHash()
-		hashInts(h, st.current, st.compacted)
+		hashInts(h, st.Current, st.Compacted)
 		err := hashUnversioned(ctx, h, sn, mvcc.LeaseAndAuthSpaces())
-		sum, index = h.Sum32(), st.applied
+		sum, index = h.Sum32(), st.Applied
 		return err
 	})
 	return sum, index, err
@@ -89,7 +90,7 @@ func (s *Store) HashState(ctx context.Context) (sum uint32, index uint64, err er
 
 // hash calls f with a consistent view of the database. Only one call runs at a
 // time, because each reads the whole store.
-func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *state) error) error {
+func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *engine.State) error) error {
 	select {
 	case s.hashing <- struct{}{}:
 		defer func() { <-s.hashing }()
@@ -101,16 +102,16 @@ func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *state) error
 
 // readSnapshot calls f with a view of the database that later writes and purges don't
 // change.
-func (s *Store) readSnapshot(f func(*pebble.Snapshot, *state) error) (err error) {
-	h, err := s.acquire()
+func (s *Store) readSnapshot(f func(*pebble.Snapshot, *engine.State) error) (err error) {
+	h, err := s.engine.Acquire()
 	if err != nil {
 		return err
 	}
-	defer h.release()
-	sn := h.db.NewSnapshot()
-	h.doneOpening()
+	defer h.Release()
+	sn := h.DB.NewSnapshot()
+	h.DoneOpening()
 	defer func() { err = cmp.Or(err, sn.Close()) }()
-	st, err := readState(sn, nil)
+	st, err := engine.ReadState(sn, nil)
 	if err != nil {
 		return err
 	}
@@ -173,8 +174,8 @@ func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, comp
 // record is omitted because even no-op entries change its applied index.
 func hashUnversioned(ctx context.Context, h hash.Hash32, r pebble.Reader, spaces []byte) error {
 	for _, space := range spaces {
-		err := scanUnversioned(r, []byte{space}, []byte{space + 1}, func(key, value []byte) error {
-			if !bytes.Equal(key, stateKey) {
+		err := engine.Scan(r, []byte{space}, []byte{space + 1}, func(key, value []byte) error {
+			if !bytes.Equal(key, engine.StateKey) {
 				hashInts(h, int64(len(key)), int64(len(value)))
 				h.Write(key)
 				h.Write(value)

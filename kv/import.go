@@ -3,7 +3,6 @@ package kv
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -11,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -28,26 +28,22 @@ func Import(ctx context.Context, file, dir string, progress func(percent int)) e
 	if err := fsys.CheckSpace(dir, f.Size); err != nil {
 		return err
 	}
-	if err := vfs.Default.MkdirAll(vfs.Default.PathJoin(dir, snapshotDBDir), 0o755); err != nil {
+	if err := vfs.Default.MkdirAll(vfs.Default.PathJoin(dir, engine.SnapshotDB), 0o755); err != nil {
 		return err
 	}
-	s, d, err := openSnapshot(vfs.Default, dir)
-	if err != nil {
-		return err
-	}
-	defer s.cache.Unref()
-	return errors.Join(s.importFile(ctx, d, f, progress), d.db.Close())
+	s := newTemporary(vfs.Default)
+	return s.engine.WithSnapshot(dir, func(d *engine.Database) error { return s.importFile(ctx, d, f, progress) })
 }
 
-func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, progress func(percent int)) error {
+func (s *Store) importFile(ctx context.Context, d *engine.Database, f *etcdsnap.File, progress func(percent int)) error {
 	a := &s.applier
 	if err := a.attach(d); err != nil {
 		return err
 	}
-	st := state{current: f.Revision, compacted: f.Compacted}
+	st := engine.State{Current: f.Revision, Compacted: f.Compacted}
 	// batch does what one Apply call does, with a function in place of commands.
 	batch := func(write func() error) error {
-		st.applied++
+		st.Applied++
 		return cmp.Or(a.start(), write(), a.commit(new(st)), a.finish(), ctx.Err())
 	}
 	var last etcdsnap.Position
@@ -65,7 +61,7 @@ func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, p
 		last, count = changes[len(changes)-1].Position(), count+int64(len(changes))
 		err = batch(func() error { return a.importChanges(changes) })
 		if err == nil && size%s.opt.MemTableBytes < importBatchBytes {
-			err = s.flush(d) // on a full disk this fails, where further writes would wait forever
+			err = s.engine.Flush(d) // on a full disk this fails, where further writes would wait forever
 		}
 		if err != nil {
 			return err
@@ -81,7 +77,7 @@ func (s *Store) importFile(ctx context.Context, d *database, f *etcdsnap.File, p
 		}
 		return a.importAuth(f.Auth)
 	})
-	return cmp.Or(err, s.flush(d))
+	return cmp.Or(err, s.engine.Flush(d))
 }
 
 const importBatchBytes = 1 << 20

@@ -11,23 +11,29 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-var largeText = strings.Repeat("x", largeValue)
+var largeText = strings.Repeat("x", engine.LargeValue)
 
 // waitForIndex waits until the index is complete or known to be unneeded, and reports which.
 func (d *driver) waitForIndex() (complete bool) {
 	d.Helper()
 	for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Millisecond) {
-		must(d, d.failure())
-		if phase := d.live.index.phase.Load(); phase == indexComplete || phase == indexUnneeded {
-			return phase == indexComplete
+		must(d, d.engine.Failure())
+		if phase := d.engine.Live().Index.Phase.Load(); phase == engine.IndexComplete || phase == engine.IndexUnneeded {
+			return phase == engine.IndexComplete
 		}
 	}
 	d.Fatal("the index is not built")
 	return false
 }
+
+// quietLog drops the informational messages of Pebble.
+type quietLog struct{ pebble.Logger }
+
+func (quietLog) Infof(string, ...any) {}
 
 // reopen closes the store and opens it again. In between, change may modify its database as a
 // release without an index would.
@@ -35,7 +41,7 @@ func (d *driver) reopen(change func(*pebble.DB)) {
 	d.Helper()
 	must(d, d.Close())
 	if change != nil {
-		db, err := pebble.Open("kv/"+firstDB, &pebble.Options{FS: d.opt.FS, Comparer: mvcc.NewComparer(), DisableWAL: true, Logger: engineLog{d.Store}})
+		db, err := pebble.Open("kv/"+engine.FirstDB, &pebble.Options{FS: d.opt.FS, Comparer: mvcc.NewComparer(), DisableWAL: true, Logger: quietLog{pebble.DefaultLogger}})
 		must(d, err)
 		change(db)
 		must(d, db.Flush())
@@ -56,14 +62,14 @@ func (d *driver) expectKeys(want string) {
 func TestIndexIsBuiltForTheFirstLargeValue(t *testing.T) {
 	d := newDriver(t)
 	d.put("a", largeText[1:])
-	if d.reopen(nil); d.live.index.phase.Load() != indexUnneeded {
-		t.Errorf("with small values, the index is in phase %d after a restart", d.live.index.phase.Load())
+	if d.reopen(nil); d.engine.Live().Index.Phase.Load() != engine.IndexUnneeded {
+		t.Errorf("with small values, the index is in phase %d after a restart", d.engine.Live().Index.Phase.Load())
 	}
 	d.put("b", largeText)
 	if !d.waitForIndex() {
 		t.Fatal("a large value did not start the index")
 	}
-	if d.reopen(nil); !d.live.index.complete() {
+	if d.reopen(nil); !d.engine.Live().Index.Complete() {
 		t.Error("the index is not complete after a restart")
 	}
 	d.checkIndex(t)
@@ -81,7 +87,7 @@ func TestIndexIsBuiltAgainAfterAnEarlierReleaseHasWritten(t *testing.T) {
 				{Key: []byte("a"), Revision: mvcc.Revision{Main: 4}},
 				{Key: []byte("c"), Value: []byte(value), Revision: mvcc.Revision{Main: 5}, Meta: mvcc.Meta{Create: 5, Version: 1}},
 			}))
-			must(t, b.Set(stateKey, (&state{applied: 4, current: 5, compacted: -1}).append(nil), nil))
+			must(t, b.Set(engine.StateKey, (&engine.State{Applied: 4, Current: 5, Compacted: -1}).Append(nil), nil))
 			must(t, b.Commit(pebble.NoSync))
 		})
 		d.expectKeys("b=@3.3.1 c=@5.5.1")
@@ -119,14 +125,14 @@ func TestVersionsThatAnEarlierReleasePurgedDontReturn(t *testing.T) {
 
 func TestIndexSurvivesCrashesWhileItIsBuilt(t *testing.T) {
 	rnd, disk := rand.New(rand.NewPCG(1, 0)), vfs.NewCrashableMem()
-	d := openDriver(t, smallOptions(disk), func(s *Store) { s.purge.indexStep = 20 << 10 })
-	must(t, syncDir(disk, ""))
+	d := openDriver(t, smallOptions(disk), func(s *Store) { s.engine.Purge.IndexStep = 20 << 10 })
+	must(t, engine.SyncDir(disk, ""))
 	for i := range 2000 {
 		d.put(fmt.Sprint(i%700), strings.Repeat("v", 100))
 	}
 	must(t, d.Prepare())
 	d.put("large", largeText)
-	for i := 0; !d.live.index.complete() || i < 5; i++ {
+	for i := 0; !d.engine.Live().Index.Complete() || i < 5; i++ {
 		d.put(fmt.Sprint(rnd.IntN(700)), "during the build")
 		must(t, d.Prepare())
 		crashed := openDriver(t, smallOptions(disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: rnd})))

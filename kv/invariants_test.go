@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -17,9 +18,9 @@ import (
 // in memory are consistent. No command may be applied meanwhile.
 func (s *Store) checkInvariants(t testing.TB) {
 	t.Helper()
-	st := s.live.state.Load()
-	if st.compacted > st.current {
-		t.Fatalf("compacted revision %d is above the current revision %d", st.compacted, st.current)
+	st := s.engine.Live().State.Load()
+	if st.Compacted > st.Current {
+		t.Fatalf("compacted revision %d is above the current revision %d", st.Compacted, st.Current)
 	}
 	events := s.checkEvents(t, st)
 	newest := map[string]mvcc.Meta{}
@@ -31,14 +32,14 @@ func (s *Store) checkInvariants(t testing.TB) {
 			if there && (string(e.Key) != key || e.Deleted != (v.meta.Version == 0) || e.Created != (v.meta.Version == 1)) {
 				t.Fatalf("key %q at %v is %+v, but the event log has %+v of key %q", key, v.rev, v.meta, e, e.Key)
 			}
-			if !there && v.rev.Main > st.compacted {
+			if !there && v.rev.Main > st.Compacted {
 				t.Fatalf("the event log has no change of key %q at %v", key, v.rev)
 			}
 			delete(events, v.rev)
 		}
 	}
 	for rev, e := range events {
-		if rev.Main >= st.compacted {
+		if rev.Main >= st.Compacted {
 			t.Fatalf("the event log has key %q at %v, but the version is missing", e.Key, rev)
 		}
 	}
@@ -50,11 +51,11 @@ func (s *Store) checkInvariants(t testing.TB) {
 // checkIndex checks that a complete index has exactly one entry for each version.
 func (s *Store) checkIndex(t testing.TB) {
 	t.Helper()
-	if !s.live.index.complete() {
+	if !s.engine.Live().Index.Complete() {
 		return
 	}
-	snapshot := s.live.db.NewSnapshot()
-	defer closeQuietly(snapshot)
+	snapshot := s.engine.Live().DB.NewSnapshot()
+	defer snapshot.Close()
 	describe := func(lower, upper []byte) (all []string) {
 		var r mvcc.Reader
 		must(t, eachEntry(snapshot, lower, upper, func(it *pebble.Iterator) error {
@@ -82,7 +83,7 @@ func allVersions(t testing.TB, s *Store) map[string][]storedVersion {
 	all := map[string][]storedVersion{}
 	var r mvcc.Reader
 	lower, upper := mvcc.VersionBounds()
-	must(t, eachEntry(s.live.db, lower, upper, func(it *pebble.Iterator) error {
+	must(t, eachEntry(s.engine.Live().DB, lower, upper, func(it *pebble.Iterator) error {
 		c, err := r.Decode(it)
 		all[string(c.Key)] = append(all[string(c.Key)], storedVersion{c.Revision, c.Meta})
 		it.Next()
@@ -93,7 +94,7 @@ func allVersions(t testing.TB, s *Store) map[string][]storedVersion {
 
 // checkVersions checks that each version of a key follows from the previous one,
 // and that only purged versions are missing.
-func checkVersions(t testing.TB, st *state, key string, versions []storedVersion) {
+func checkVersions(t testing.TB, st *engine.State, key string, versions []storedVersion) {
 	t.Helper()
 	for i, v := range versions {
 		before := storedVersion{}
@@ -101,9 +102,9 @@ func checkVersions(t testing.TB, st *state, key string, versions []storedVersion
 			before = versions[i+1]
 		}
 		want := mvcc.Meta{Create: v.rev.Main, Version: 1, Lease: v.meta.Lease}
-		switch purged := i+1 == len(versions) && v.rev.Main <= st.compacted; {
-		case v.rev.Main > st.current:
-			t.Fatalf("key %q has revision %v, above the current revision %d", key, v.rev, st.current)
+		switch purged := i+1 == len(versions) && v.rev.Main <= st.Compacted; {
+		case v.rev.Main > st.Current:
+			t.Fatalf("key %q has revision %v, above the current revision %d", key, v.rev, st.Current)
 		case purged && (v.meta.Version == 0 || v.meta.Create <= v.rev.Main):
 			continue
 		case v.meta.Version == 0 && before.meta.Version > 0:
@@ -121,21 +122,21 @@ func checkVersions(t testing.TB, st *state, key string, versions []storedVersion
 // and all changes of each revision, numbered from 0. It starts at or before the
 // compacted revision, possibly in the middle of a revision of which other records
 // were purged.
-func (s *Store) checkEvents(t testing.TB, st *state) map[mvcc.Revision]mvcc.Event {
+func (s *Store) checkEvents(t testing.TB, st *engine.State) map[mvcc.Revision]mvcc.Event {
 	t.Helper()
 	all := map[mvcc.Revision]mvcc.Event{}
 	var last *mvcc.Revision
 	for _, e := range storedEvents(t, s) {
-		next := last == nil && (e.Sub == 0 && e.Main <= max(2, st.compacted) || e.Main < st.compacted) || last != nil &&
+		next := last == nil && (e.Sub == 0 && e.Main <= max(2, st.Compacted) || e.Main < st.Compacted) || last != nil &&
 			(e.Revision == mvcc.Revision{Main: last.Main, Sub: last.Sub + 1} || e.Revision == mvcc.Revision{Main: last.Main + 1})
 		if !next {
-			t.Fatalf("compacted revision %d: the event log has %v after %v", st.compacted, e.Revision, last)
+			t.Fatalf("compacted revision %d: the event log has %v after %v", st.Compacted, e.Revision, last)
 		}
 		last = &e.Revision
 		all[e.Revision] = e
 	}
-	if last != nil && last.Main != st.current || last == nil && st.current > 1 {
-		t.Fatalf("the event log ends with %v, but the current revision is %d", last, st.current)
+	if last != nil && last.Main != st.Current || last == nil && st.Current > 1 {
+		t.Fatalf("the event log ends with %v, but the current revision is %d", last, st.Current)
 	}
 	return all
 }
@@ -146,13 +147,13 @@ func (s *Store) checkAttachments(t testing.TB, newest map[string]mvcc.Meta) {
 	t.Helper()
 	lower, upper := []byte{'a'}, []byte{'b'}
 	n := 0
-	must(t, scanUnversioned(s.live.db, lower, upper, func([]byte, []byte) error { n++; return nil }))
+	must(t, engine.Scan(s.engine.Live().DB, lower, upper, func([]byte, []byte) error { n++; return nil }))
 	for key, m := range newest {
 		if m.Lease == 0 {
 			continue
 		}
 		n--
-		if _, ok, err := readUnversioned(s.live.db, mvcc.AppendAttachment(nil, m.Lease, []byte(key))); !ok || err != nil {
+		if _, ok, err := engine.Get(s.engine.Live().DB, mvcc.AppendAttachment(nil, m.Lease, []byte(key))); !ok || err != nil {
 			t.Fatalf("key %q has lease %d, but the attachment is missing (%v)", key, m.Lease, err)
 		}
 		if _, ok := s.Lease(m.Lease); !ok {
@@ -167,9 +168,9 @@ func (s *Store) checkAttachments(t testing.TB, newest map[string]mvcc.Meta) {
 // checkCachedState checks that the state in memory is the same as after a restart.
 func (s *Store) checkCachedState(t testing.TB, newest map[string]mvcc.Meta) {
 	t.Helper()
-	d := &database{db: s.live.db}
-	d.state.Store(&state{})
-	fresh := applier{cached: &cachedState{}}
+	d := &engine.Database{DB: s.engine.Live().DB}
+	d.State.Store(&engine.State{})
+	fresh := applier{cached: &cachedState{tokens: noTokens{}}}
 	must(t, fresh.attach(d))
 	is, want := s.applier.cached, fresh.cached
 	if !maps.Equal(is.leases.byID, want.leases.byID) || is.leases.term != want.leases.term || is.leases.seq != want.leases.seq {

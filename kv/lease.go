@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -96,7 +97,7 @@ func (s *Store) FollowLeases(f LeaseFollower) {
 func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
 	err = s.read(func(v *view) error {
 		lower, upper := mvcc.AttachmentBounds(id)
-		return scanUnversioned(v.DB, lower, upper, func(key, _ []byte) error {
+		return engine.Scan(v.DB, lower, upper, func(key, _ []byte) error {
 			user, err := mvcc.AttachedKey(key)
 			keys = append(keys, slices.Clone(user))
 			return err
@@ -129,7 +130,7 @@ func decodeLease(key, stored []byte) (Lease, error) {
 // eachLease visits the stored leases.
 func eachLease(r pebble.Reader, visit func(Lease)) error {
 	lower, upper := mvcc.LeaseBounds()
-	return scanUnversioned(r, lower, upper, func(key, stored []byte) error {
+	return engine.Scan(r, lower, upper, func(key, stored []byte) error {
 		l, err := decodeLease(key, stored)
 		visit(l)
 		return err
@@ -137,12 +138,12 @@ func eachLease(r pebble.Reader, visit func(Lease)) error {
 }
 
 // loadLeases reads the leases of a database that is being opened.
-func (a *applier) loadLeases(d *database) error {
+func (a *applier) loadLeases(d *engine.Database) error {
 	byID := map[int64]Lease{}
-	if err := eachLease(d.db, func(l Lease) { byID[l.ID] = l }); err != nil {
+	if err := eachLease(d.DB, func(l Lease) { byID[l.ID] = l }); err != nil {
 		return err
 	}
-	stored, ok, err := readUnversioned(d.db, leaseTermKey())
+	stored, ok, err := engine.Get(d.DB, leaseTermKey())
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -27,7 +28,7 @@ type member struct {
 func (m *member) open() {
 	m.t.Helper()
 	m.Store = New(smallOptions(m.disk))
-	m.purge = purgeLimits{window: 1 + m.IntN(4000), batch: 1 + m.IntN(400)}
+	m.engine.Purge = engine.PurgeLimits{Window: 1 + m.IntN(4000), Batch: 1 + m.IntN(400)}
 	_, err := m.Open(m.dir)
 	must(m.t, err)
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -83,7 +84,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 func (w *world) mkdir(dir string) {
 	w.t.Helper()
 	must(w.t, w.disk.MkdirAll(dir, 0o755))
-	must(w.t, syncDir(w.disk, ""))
+	must(w.t, engine.SyncDir(w.disk, ""))
 }
 
 func must(t testing.TB, err error) {
@@ -299,7 +300,7 @@ func TestMetamorphic(t *testing.T) {
 func (w *world) checkHash() {
 	w.t.Helper()
 	other := New(smallOptions(vfs.NewMem()))
-	other.purge.beforeBatch = func(quit <-chan struct{}) error { <-quit; return errPurgeStopped }
+	other.engine.Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return engine.ErrPurgeStopped }
 	must(w.t, other.opt.FS.MkdirAll("kv", 0o755))
 	_, err := other.Open("kv")
 	must(w.t, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -32,14 +33,7 @@ func EncodeMigration(step *migrationstate.Step) ([]byte, error) {
 
 // Migration returns the state of the migration from etcd. It is never nil, and must not
 // be modified. It is for package server.
-func (s *Store) Migration() *migrationstate.Record {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.live == nil {
-		return &migrationstate.Record{}
-	}
-	return s.live.state.Load().migration
-}
+func (s *Store) Migration() *migrationstate.Record { return s.engine.State().Migration }
 
 // MigratedKeys calls visit with batches of all existing keys, including those that a
 // migration has not made visible yet. Each Change has only Key, ModRevision and Sub set.
@@ -66,8 +60,8 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 // revisions from first to last. It returns [ErrCompacted] if first is compacted. The method
 // is for package server.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
-	return s.readSnapshot(func(sn *pebble.Snapshot, st *state) error {
-		if first < st.compacted {
+	return s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
+		if first < st.Compacted {
 			return ErrCompacted
 		}
 		var batch []etcdsnap.Change
@@ -89,26 +83,6 @@ func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit f
 // MigratedAuth returns all users and roles, sorted by name. They must not be modified. The
 // method is for package server.
 func (s *Store) MigratedAuth() etcdsnap.Auth { return exportAuth(s.Auth()) }
-
-func migrationKey() []byte { return mvcc.MetaKey("migration") }
-
-func readMigration(db pebble.Reader) (*migrationstate.Record, error) {
-	r := &migrationstate.Record{}
-	stored, ok, err := readUnversioned(db, migrationKey())
-	if ok && json.Unmarshal(stored, r) != nil {
-		err = errors.New("damaged store: can't decode the state of the migration")
-	}
-	return r, err
-}
-
-// loadMigration reads the migration record of a database that is being opened.
-func (a *applier) loadMigration(d *database) (err error) {
-	a.cached.migration, err = readMigration(d.db)
-	st := *d.state.Load()
-	st.migration = a.cached.migration
-	d.state.Store(&st)
-	return err
-}
 
 // checkMigration returns an error if a migration forbids the command. Alarms and logins
 // remain possible.
@@ -187,7 +161,7 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 	if err != nil {
 		return fmt.Errorf("encode the state of the migration: %w", err)
 	}
-	a.setUnversioned(migrationKey(), stored)
+	a.setUnversioned(engine.MigrationKey(), stored)
 	a.cached.migration = &r
 	return nil
 }

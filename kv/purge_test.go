@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -24,16 +25,16 @@ import (
 // purgeBatches allows it.
 func (w *world) store() *Store {
 	s := New(smallOptions(w.disk))
-	s.purge = purgeLimits{window: 1 + w.rnd.IntN(4000), batch: 1 + w.rnd.IntN(400), beforeBatch: func(quit <-chan struct{}) error {
+	s.engine.Purge = engine.PurgeLimits{Window: 1 + w.rnd.IntN(4000), Batch: 1 + w.rnd.IntN(400), BeforeBatch: func(quit <-chan struct{}) error {
 		select {
 		case <-w.purgeBatches:
 			return nil
 		case <-quit:
-			return errPurgeStopped
+			return engine.ErrPurgeStopped
 		}
 	}}
 	rnd := rand.New(rand.NewPCG(w.index, 0))
-	s.purge.indexStep = rnd.IntN(4000)
+	s.engine.Purge.IndexStep = rnd.IntN(4000)
 	s.applier.summaryLimits = mvcc.SummaryLimits{
 		Bytes: 500 + rnd.IntN(5000), Segment: 2 + rnd.IntN(12), Least: 1 + rnd.IntN(3), Listed: 2 + rnd.IntN(8), Sparse: 1,
 	}
@@ -77,7 +78,7 @@ func (w *world) purgeAll() {
 func versions(t testing.TB, s *Store) (out []string) {
 	t.Helper()
 	lower, upper := mvcc.VersionBounds()
-	it, err := s.live.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	it, err := s.engine.Live().DB.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	must(t, err)
 	defer it.Close()
 	for it.First(); it.Valid(); it.Next() {
@@ -168,7 +169,7 @@ func TestPurgeKeepsWhatEtcdKeeps(t *testing.T) {
 // than an event log record and than a purge window.
 func TestPurgeKeepsCompactedRevisionWhole(t *testing.T) {
 	d := newDriver(t)
-	d.purge.window, d.purge.minPause = 10<<10, 0
+	d.engine.Purge.Window, d.engine.Purge.MinPause = 10<<10, 0
 	const keys = 2000
 	for i := range keys {
 		d.put(fmt.Sprintf("%0100d", i), "")
@@ -200,7 +201,7 @@ func TestPurgeSkipsSearchForNewKeys(t *testing.T) {
 	plant := func(key string) {
 		t.Helper()
 		at := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, []byte(key)), mvcc.Revision{Main: 1})
-		must(t, d.live.db.Set(at, []byte("\x00\x01\x00old"), pebble.NoSync))
+		must(t, d.engine.Live().DB.Set(at, []byte("\x00\x01\x00old"), pebble.NoSync))
 	}
 	plant("c")
 	d.put("c", "1") // 6: creates c, because the applier does not see the added version
@@ -236,7 +237,7 @@ func TestPurgeWaitsForReaders(t *testing.T) {
 		if early = it.Main; !ok || err != nil {
 			t.Errorf("the reader found nothing: %v", err)
 		}
-		v.handle.doneOpening()
+		v.handle.DoneOpening()
 		return d.Purged(context.Background())
 	}))
 	if got := fmt.Sprint(versions(t, d.Store)); early != 2 || got != `["a"@3]` {
@@ -251,20 +252,20 @@ func TestPurgeContinuesAfterRestart(t *testing.T) {
 	s := openFilledStore(t, disk, "kv", "v", 400)
 	batches := 0
 	stuck := make(chan struct{})
-	s.purge = purgeLimits{window: 500, batch: 100, beforeBatch: func(quit <-chan struct{}) error {
+	s.engine.Purge = engine.PurgeLimits{Window: 500, Batch: 100, BeforeBatch: func(quit <-chan struct{}) error {
 		if batches++; batches < 20 {
 			return nil
 		}
 		close(stuck)
 		<-quit
-		return errPurgeStopped
+		return engine.ErrPurgeStopped
 	}}
 	d := &driver{TB: t, Store: s, index: 400}
 	d.do(&pb.CompactionRequest{Revision: 400})
 	<-stuck
 	must(t, s.Close())
 	again, looked := New(smallOptions(disk)), make(chan struct{})
-	again.purge = purgeLimits{window: 500, batch: 100, beforeBatch: func(<-chan struct{}) error { <-looked; return nil }}
+	again.engine.Purge = engine.PurgeLimits{Window: 500, Batch: 100, BeforeBatch: func(<-chan struct{}) error { <-looked; return nil }}
 	_, err := again.Open("kv")
 	must(t, err)
 	if n := len(versions(t, again)); n <= 11 || n >= 400 {
@@ -283,7 +284,7 @@ func TestPurgeContinuesAfterRestart(t *testing.T) {
 func TestPurgeFailureStopsStore(t *testing.T) {
 	d := newDriver(t)
 	broken := errors.New("broken")
-	d.purge.beforeBatch = func(<-chan struct{}) error { return broken }
+	d.engine.Purge.BeforeBatch = func(<-chan struct{}) error { return broken }
 	d.put("a", "1")
 	d.put("a", "2")
 	d.do(&pb.CompactionRequest{Revision: 3})
@@ -318,9 +319,9 @@ func TestCrashDuringPurge(t *testing.T) {
 		d.delete(fmt.Sprint(i))
 	}
 	durable := make(chan struct{}) // closed when the initial state is durable
-	s.purge = purgeLimits{window: 3200, batch: 40, beforeBatch: func(<-chan struct{}) error {
+	s.engine.Purge = engine.PurgeLimits{Window: 3200, Batch: 40, BeforeBatch: func(<-chan struct{}) error {
 		<-durable
-		return s.flush(s.live)
+		return s.engine.Flush(s.engine.Live())
 	}}
 	d.put("9", "last")
 	d.do(&pb.CompactionRequest{Revision: 107})
@@ -367,7 +368,7 @@ func TestPurgeAfterStart(t *testing.T) {
 	for range 3 { // each fills a memtable of the initial size
 		d.put(strings.Repeat("k", 512<<10), "") // a large value would cause a flush, for the index
 	}
-	if n := s.live.db.Metrics().MemTable.Count; n < 3 {
+	if n := s.engine.Live().DB.Metrics().MemTable.Count; n < 3 {
 		t.Skipf("%d memtables", n)
 	}
 	d.do(&pb.CompactionRequest{Revision: 13})

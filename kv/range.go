@@ -118,7 +118,8 @@ func (v *view) collect(ctx context.Context, s keyrange.Span, rev int64, c *colle
 	case err != nil || v.memory.exceeded():
 		return 0, false, err
 	case more && r.GetRevision() > 0 && v.uncommitted == nil:
-		count, err = v.countPage(ctx, s, rev, c.kvs[len(c.kvs)-1].Key, beforeLast)
+		countPart := func(part keyrange.Span) (int64, error) { return v.count(ctx, part, rev) }
+		count, err = v.handle.Pages.Count(s, rev, c.kvs[len(c.kvs)-1].Key, beforeLast, countPart)
 	case more:
 		count, err = v.count(ctx, s, rev)
 	}

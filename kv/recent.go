@@ -59,11 +59,11 @@ func (s *Store) resetRecent() error {
 	if !a.recent.overflowed {
 		return nil
 	}
-	if err := s.flush(a.database); err != nil {
+	if err := s.engine.Flush(a.database); err != nil {
 		return err
 	}
 	most := a.recent.limit
-	a.recent = newRecent(a.database.state.Load().applied)
+	a.recent = newRecent(a.database.State.Load().Applied)
 	a.recent.limit = most
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -72,7 +73,7 @@ func TestRecentOverflow(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := a.commit(&state{applied: uint64(i + 1), current: a.baseRevision}); err != nil {
+		if err := a.commit(&engine.State{Applied: uint64(i + 1), Current: a.baseRevision}); err != nil {
 			t.Fatal(err)
 		}
 		if len(a.recent.young.metas) != want.cached || a.recent.overflowed != want.overflowed {

@@ -1,15 +1,14 @@
 package kv
 
 import (
+	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -44,64 +43,41 @@ type ImageInfo struct {
 // PrepareFounding returns the log index at which the new cluster starts. All
 // changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
-	s, d, err := openSnapshot(fs, dir)
-	if err != nil {
-		return 0, err
-	}
-	defer s.cache.Unref()
-	index, err = s.prepareFounding(d, opt)
-	if err = errors.Join(err, d.db.Close()); err != nil {
-		return 0, fmt.Errorf("kv: prepare snapshot %s: %w", dir, err)
-	}
-	return index, s.opt.FS.RemoveAll(s.path(snapshotDBDir, "LOCK"))
+	s := newTemporary(fs)
+	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {
+		if index, err = s.prepareFounding(d, opt); err != nil {
+			return fmt.Errorf("kv: prepare snapshot %s: %w", dir, err)
+		}
+		return nil
+	})
+	return index, err
 }
 
-// openSnapshot opens the database of the snapshot in dir, and returns it with a temporary
-// Store. A missing snapshot is an error. The caller must release the Store's cache.
-func openSnapshot(fs vfs.FS, dir string) (*Store, *database, error) {
-	s := New(Options{FS: fs, CacheBytes: 8 << 20})
-	s.dir = dir
-	if _, err := s.opt.FS.Stat(s.path(snapshotDBDir)); err != nil {
-		return nil, nil, fmt.Errorf("kv: no snapshot of a store in %s: %w", dir, err)
-	}
-	s.cache = pebble.NewCache(s.opt.CacheBytes)
-	d, err := s.openDatabase(snapshotDBDir)
-	if err != nil {
-		s.cache.Unref()
-		return nil, nil, fmt.Errorf("kv: %w", err)
-	}
-	return s, d, nil
-}
+// newTemporary returns a store for working on a snapshot.
+func newTemporary(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 8 << 20}) }
 
-func (s *Store) prepareFounding(d *database, opt FoundingOptions) (uint64, error) {
-	if err := s.removeUnfinished(d); err != nil {
+func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64, error) {
+	if err := s.engine.RemoveUnfinished(d); err != nil {
 		return 0, err
 	}
-	st := *d.state.Load()
-	st.applied = max(st.applied, firstIndex)
+	st := *d.State.Load()
+	st.Applied = max(st.Applied, firstIndex)
 	switch {
 	case opt.BumpRevision < 0:
 		return 0, fmt.Errorf("can't bump the revision by %d: revisions never decrease", opt.BumpRevision)
-	case opt.BumpRevision > maxBumpedRevision-st.current:
+	case opt.BumpRevision > maxBumpedRevision-st.Current:
 		return 0, fmt.Errorf("can't bump revision %d by %d: too few revisions would be left for future writes; the maximum is %d",
-			st.current, opt.BumpRevision, max(0, maxBumpedRevision-st.current))
+			st.Current, opt.BumpRevision, max(0, maxBumpedRevision-st.Current))
 	}
-	st.current += opt.BumpRevision
+	st.Current += opt.BumpRevision
 	if opt.MarkCompacted {
-		st.compacted = st.current
+		st.Compacted = st.Current
 	}
-	a := applier{cached: &cachedState{}}
-	if err := a.attach(d); err != nil {
-		return 0, err
-	}
+	deleted := [][]byte{leaseTermKey()}
 	if !opt.KeepAlarms {
-		a.deleteUnversioned(alarmsKey())
+		deleted = append(deleted, alarmsKey())
 	}
-	a.deleteUnversioned(leaseTermKey())
-	if err := a.commit(&st); err != nil {
-		return 0, err
-	}
-	return st.applied, s.flush(d)
+	return st.Applied, s.engine.Rewrite(d, st, deleted...)
 }
 
 // maxBumpedRevision leaves half of all revisions for future writes.
@@ -114,30 +90,21 @@ const firstIndex = 2
 // InspectImage describes an extracted backup. It reads the whole backup and does
 // not modify it.
 func InspectImage(ctx context.Context, fs vfs.FS, dir string) (info ImageInfo, err error) {
-	s, d, err := openSnapshot(fs, dir)
-	if err != nil {
-		return info, err
-	}
-	defer s.cache.Unref()
-	s.setLive(d)
-	defer func() {
-		s.setLive(nil)
-		err = errors.Join(err, d.closeWhenUnused())
-	}()
-	st := d.state.Load()
-	info.Applied, info.Revision, info.Compacted = st.applied, st.current, st.compacted
-	if info.Hash, err = s.HashKV(ctx, 0); err != nil {
-		return info, err
-	}
-	err = s.read(func(v *view) (err error) {
-		info.Keys, err = v.count(ctx, keyrange.Span{}, v.rev)
-		return err
-	})
-	if err == nil {
-		err = eachVersion(ctx, d.db, st.current, st.compacted, readable, func(mvcc.Change) error {
-			info.Versions++
+	s := newTemporary(fs)
+	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {
+		st := d.State.Load()
+		info.Applied, info.Revision, info.Compacted = st.Applied, st.Current, st.Compacted
+		if info.Hash, err = s.HashKV(ctx, 0); err != nil {
+			return err
+		}
+		var last []byte
+		return eachVersion(ctx, d.DB, st.Current, st.Compacted, readable, func(c mvcc.Change) error {
+			if !c.Deleted() && !bytes.Equal(c.Key, last) { // the newest version of a key comes first
+				info.Keys++
+			}
+			info.Versions, last = info.Versions+1, append(last[:0], c.Key...)
 			return nil
 		})
-	}
+	})
 	return info, err
 }

@@ -1,6 +1,14 @@
 package kv
 
-import "sync/atomic"
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/kv/internal/engine"
+)
 
 // Stats are measurements of a store. All are 0 while the store is not open.
 type Stats struct {
@@ -16,23 +24,21 @@ type Stats struct {
 
 // Stats returns the current measurements. It is cheap enough for metrics, but
 // should not be called for every request.
-func (s *Store) Stats() Stats {
-	h, err := s.acquire()
-	if err != nil {
-		return Stats{}
-	}
-	defer h.release()
-	m, st := h.db.Metrics(), h.state.Load()
-	return Stats{
-		Applied:       st.applied,
-		Revision:      st.current,
-		Compacted:     max(st.compacted, 0),
-		DiskBytes:     int64(m.DiskSpaceUsage()),
-		LiveBytes:     int64(m.Table.Local.LiveSize + m.BlobFiles.Local.LiveSize),
-		MemTableBytes: int64(m.MemTable.Size),
-		CacheBytes:    m.BlockCache.Size,
-		ReadAmp:       m.ReadAmp(),
-	}
+func (s *Store) Stats() (out Stats) {
+	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+		st := d.State.Load()
+		out = Stats{
+			Applied:       st.Applied,
+			Revision:      st.Current,
+			Compacted:     max(st.Compacted, 0),
+			DiskBytes:     int64(m.DiskSpaceUsage()),
+			LiveBytes:     liveBytes(m),
+			MemTableBytes: int64(m.MemTable.Size),
+			CacheBytes:    m.BlockCache.Size,
+			ReadAmp:       m.ReadAmp(),
+		}
+	})
+	return out
 }
 
 // Counts are the numbers of operations that a store has executed since it was
@@ -57,4 +63,72 @@ func (c *opCounters) addTxn(b branch) {
 	if len(b.ops) != 1 || len(b.nested) > 0 {
 		c.txns.Add(1)
 	}
+}
+
+// Used returns the size of the store's content in bytes: tables in use, and data
+// that is not flushed yet. Quotas are based on it. Unlike the disk space, it does
+// not include files that wait for deletion. After a compaction it falls as the
+// engine rewrites its tables; [Store.Reclaim] makes that happen at once. Used
+// returns 0 while the store is not open.
+func (s *Store) Used() int64 {
+	_, used := s.Size()
+	return used
+}
+
+// Written returns the number of bytes written since the store was created. It is cheap,
+// so callers can use it to estimate the store's growth between calls of [Store.Used].
+func (s *Store) Written() int64 { return s.cached.written.Load() }
+
+// Purged waits until the history that was compacted before the call is deleted on
+// this member, and the deletion is durable. The errors are [ErrClosed], and those
+// of ctx and of the disk.
+func (s *Store) Purged(ctx context.Context) error { return s.engine.Purged(ctx) }
+
+// Reclaim frees the space of compacted history: it waits until that is purged, then
+// rewrites the tables without deleted data. It reads and writes the whole store, so
+// it should be used only when space is short. Otherwise the engine decides better
+// what to rewrite and when.
+func (s *Store) Reclaim(ctx context.Context) error {
+	if err := s.Purged(ctx); err != nil {
+		return err
+	}
+	return s.engine.Use(func(d *engine.Database) error {
+		if err := d.DB.Compact(ctx, []byte{0}, []byte{0xff}, true); err != nil {
+			return fmt.Errorf("kv: reclaim space: %w", err)
+		}
+		return nil
+	})
+}
+
+// ImageBytes implements [statemachine.Sized]. It estimates the size of a snapshot in
+// bytes. settled is true when all compacted history is purged and no tables are being
+// merged.
+func (s *Store) ImageBytes() (size int64, settled bool) {
+	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+		size, settled = liveBytes(m)+d.Unflushed.Load(), d.IsPurged() && m.Compact.NumInProgress == 0
+	})
+	return size, settled
+}
+
+// Size returns the disk space that the store uses, and how much of it is used by
+// its content, in bytes. Both include data that is not flushed yet. See
+// [Store.Used].
+func (s *Store) Size() (total, used int64) {
+	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+		pending := d.Unflushed.Load()
+		total, used = int64(m.DiskSpaceUsage())+pending, liveBytes(m)+pending
+	})
+	return total, used
+}
+
+// measure calls f with the current database and its metrics, unless the store is not open.
+func (s *Store) measure(f func(*engine.Database, *pebble.Metrics)) {
+	if h, err := s.engine.Acquire(); err == nil {
+		defer h.Release()
+		f(h.Database, h.DB.Metrics())
+	}
+}
+
+func liveBytes(m *pebble.Metrics) int64 {
+	return int64(m.Table.Local.LiveSize + m.BlobFiles.Local.LiveSize)
 }

@@ -84,7 +84,7 @@ type stream struct {
 
 // open opens a cursor at the requested revision.
 func (st *stream) open(sp keyrange.Span) error {
-	h, err := st.s.acquire()
+	h, err := st.s.engine.Acquire()
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (st *stream) open(sp keyrange.Span) error {
 // reopenCursor returns ErrCompacted if the revision has been compacted, because the rest of the
 // range may have been purged.
 func (st *stream) reopenCursor() error {
-	h, err := st.s.acquire()
+	h, err := st.s.engine.Acquire()
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (st *stream) reopenCursor() error {
 	switch {
 	case st.rev < v.compacted:
 		return cmp.Or(v.release(), ErrCompacted)
-	case h.database != st.view.handle.database: // the restored database may have fewer keys
+	case h.Database != st.view.handle.Database: // the restored database may have fewer keys
 		return v.release()
 	}
 	rest := keyrange.Span{From: bytes.Clone(st.cursor.Key), To: st.span.To}
@@ -175,6 +175,6 @@ func (st *stream) sendPart(p *pb.RangeResponse) error {
 	if err := st.ctx.Err(); err != nil {
 		return fmt.Errorf("range stopped after %d keys: %w", st.sent, err)
 	}
-	st.view.handle.doneOpening()
+	st.view.handle.DoneOpening()
 	return st.send(p)
 }

@@ -1,8 +1,6 @@
 package kv
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -14,7 +12,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
-	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // unversioned holds changes of records that have no revisions: alarms, leases, the
@@ -96,20 +94,6 @@ func (u *unversioned) reset() {
 	u.accept()
 }
 
-// readUnversioned returns a copy of the value stored in db under a Pebble key. It does
-// not see changes of an Apply call in progress.
-func readUnversioned(db pebble.Reader, key []byte) (value []byte, ok bool, err error) {
-	v, closer, err := db.Get(key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, false, nil
-	}
-	if err != nil {
-		return nil, false, fmt.Errorf("read record %q: %w", key, err)
-	}
-	defer closeQuietly(closer)
-	return bytes.Clone(v), true, nil
-}
-
 // scanUnversioned visits the records of [lower, upper) as the current command sees them,
 // in order, until visit fails. changed must contain the keys in this range that the
 // current Apply call may have written, sorted and without duplicates. visit must not keep
@@ -121,7 +105,7 @@ func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit f
 		}
 		return nil
 	}
-	err := scanUnversioned(a.DB, lower, upper, func(key, value []byte) error {
+	err := engine.Scan(a.DB, lower, upper, func(key, value []byte) error {
 		for len(changed) > 0 && changed[0] < string(key) {
 			if err := visitChanged(changed[0]); err != nil {
 				return err
@@ -145,20 +129,6 @@ func (a *applier) scanUnversioned(changed []string, lower, upper []byte, visit f
 		}
 	}
 	return err
-}
-
-// scanUnversioned visits the records stored in db with keys in [lower, upper), in order,
-// until visit fails. It does not see changes of an Apply call in progress.
-func scanUnversioned(db pebble.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
-	return mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
-		v, err := it.ValueAndErr()
-		if err != nil {
-			return false, fmt.Errorf("read record %q: %w", it.Key(), err)
-		}
-		err = visit(it.Key(), v)
-		it.Next()
-		return true, err
-	})
 }
 
 // encode adds the changed records to the batch, in the order of their keys.

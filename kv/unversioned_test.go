@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // TestUnversionedRecordsWithinCall checks that a command sees the records written
@@ -46,7 +47,7 @@ func TestUnversionedRecordsWithinCall(t *testing.T) {
 		a.setUnversioned([]byte(k), []byte("db"))
 	}
 	a.unversioned.accept()
-	if err := a.commit(s.live.state.Load()); err != nil {
+	if err := a.commit(s.engine.Live().State.Load()); err != nil {
 		t.Fatal(err)
 	}
 	a.unversioned.reset()
@@ -140,7 +141,7 @@ func TestDeletedRanges(t *testing.T) {
 			a.unversioned.accept()
 			check(fmt.Sprintf("after command %d", n))
 		}
-		must(t, a.commit(s.live.state.Load()))
+		must(t, a.commit(s.engine.Live().State.Load()))
 		a.unversioned.reset()
 		clear(own)
 		check("after the commit")
@@ -156,5 +157,5 @@ func (a *applier) getUnversioned(key []byte) (value []byte, ok bool, err error) 
 	if a.unversioned.isDeleted(key) {
 		return nil, false, nil
 	}
-	return readUnversioned(a.DB, key)
+	return engine.Get(a.DB, key)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -69,8 +70,8 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			return apply(t, s, encode(t, &pb.TxnRequest{Compare: []*pb.Compare{values}}))
 		},
 		"compaction": func(t *testing.T, s *Store) error {
-			must(t, s.live.db.Set(stateKey, s.live.state.Load().append(nil), pebble.NoSync))
-			return s.live.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+			must(t, s.engine.Live().DB.Set(engine.StateKey, s.engine.Live().State.Load().Append(nil), pebble.NoSync))
+			return s.engine.Live().DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
 		},
 		"export": func(t *testing.T, s *Store) error {
 			_, err := s.Export(t.Context(), func(int) {})

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -14,12 +15,12 @@ import (
 // uncommitted changes of the current Apply call. Only one goroutine may use a view.
 type view struct {
 	mvcc.Reader
-	uncommitted    *pending  // uncommitted changes of the applier; nil for readers
-	keys           keyCursor // the current scan
-	handle         dbHandle  // keeps the database open for a reader; zero for the applier
-	rev            int64     // newest main revision to read
-	compacted      int64     // lower revisions can't be read
-	replyBytesLeft int64     // bytes of keys and values that still fit into the reply
+	uncommitted    *pending      // uncommitted changes of the applier; nil for readers
+	keys           keyCursor     // the current scan
+	handle         engine.Handle // keeps the database open for a reader; zero for the applier
+	rev            int64         // newest main revision to read
+	compacted      int64         // lower revisions can't be read
+	replyBytesLeft int64         // bytes of keys and values that still fit into the reply
 	memory         allowance
 }
 
@@ -27,11 +28,11 @@ type view struct {
 var views = sync.Pool{New: func() any { return &view{} }}
 
 // readView returns a view of the current revision for a reader, who must release it.
-func readView(h dbHandle) *view {
-	v, st := views.Get().(*view), h.state.Load()
+func readView(h engine.Handle) *view {
+	v, st := views.Get().(*view), h.State.Load()
 	*v = view{
-		Reader: mvcc.Reader{DB: h.db, Summary: h.summary, Indexed: h.index.complete(), Buffers: v.Buffers},
-		handle: h, rev: st.current, compacted: st.compacted, replyBytesLeft: maxReplyBytes, memory: unlimited(),
+		Reader: mvcc.Reader{DB: h.DB, Summary: h.Summary, Indexed: h.Index.Complete(), Buffers: v.Buffers},
+		handle: h, rev: st.Current, compacted: st.Compacted, replyBytesLeft: maxReplyBytes, memory: unlimited(),
 	}
 	return v
 }
@@ -40,7 +41,7 @@ func readView(h dbHandle) *view {
 // Changes that it returned are invalid from then on.
 func (v *view) release() error {
 	err := v.Close()
-	v.handle.release()
+	v.handle.Release()
 	v.Trim()
 	*v = view{Reader: mvcc.Reader{Buffers: v.Buffers}}
 	views.Put(v)

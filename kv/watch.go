@@ -1,10 +1,6 @@
 package kv
 
-import (
-	"github.com/cockroachdb/pebble/v2"
-
-	"github.com/musterhq/muster/kv/internal/watch"
-)
+import "github.com/musterhq/muster/kv/internal/watch"
 
 // ErrWatchExists is returned by Add of [Watches] if the group already has a watch with
 // this ID.
@@ -39,27 +35,3 @@ func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }
 // WatchStats returns the current numbers of watches and of their groups. It visits every
 // watch, so it is meant for metrics and not for every request.
 func (s *Store) WatchStats() WatchStats { return s.hub.Stats() }
-
-func (s *Store) acquireForWatch() (watch.Database, error) {
-	h, err := s.acquire()
-	if err != nil {
-		return nil, err
-	}
-	return h.epoch, nil
-}
-
-// DB returns the Pebble database from which watches read history.
-func (e *epoch) DB() *pebble.DB { return e.of.db }
-
-// Revisions returns the current and the compacted revision of the database.
-func (e *epoch) Revisions() (current, compacted int64) {
-	st := e.of.state.Load()
-	return st.current, st.compacted
-}
-
-// Release ends a watch's read of the database, so that purging and closing no longer wait
-// for that read.
-func (e *epoch) Release() {
-	h := dbHandle{e.of, e}
-	h.release()
-}

@@ -17,14 +17,8 @@ import (
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
-var (
-	// ErrExists is returned by [Group.Add] if the group already has a watch with this
-	// ID.
-	ErrExists = errors.New("kv: the group already has a watch with this ID")
-
-	// ErrClosed is returned if the store has not been opened or is closed.
-	ErrClosed = errors.New("kv: the store is not open")
-)
+// ErrExists is returned by [Group.Add] if the group already has a watch with this ID.
+var ErrExists = errors.New("kv: the group already has a watch with this ID")
 
 // Spec selects the events that a watch receives.
 type Spec struct {
@@ -101,7 +95,7 @@ func (h *Hub) NewGroup() *Group {
 
 // Add creates a watch with an ID that the group does not have, and returns the
 // current revision of the store. If spec.From is compacted, the first batch says
-// so. The errors are [ErrClosed] and [ErrExists].
+// so. The errors are [engine.ErrClosed] and [ErrExists].
 func (g *Group) Add(id int64, spec Spec) (revision int64, err error) {
 	if g.byID[id] != nil {
 		return 0, ErrExists
@@ -154,7 +148,7 @@ func (g *Group) Ready() <-chan struct{} {
 // Poll returns the next batch of one watch, or of several watches that receive the
 // same events. The work of one call is bounded, so batch may be nil although there
 // are events left; more reports whether to call Poll again at once. Poll blocks
-// only while events are read from disk. The errors are [ErrClosed] and those of the
+// only while events are read from disk. The errors are [engine.ErrClosed] and those of the
 // disk.
 func (g *Group) Poll() (batch *Batch, more bool, err error) {
 	return g.PollWithin(func(int) bool { return true })

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -61,7 +62,7 @@ func (r *result) add(e *event) {
 // readHistory returns the next events that w has missed. It searches the in-memory
 // changes in t.commits, or the disk if t.commits is nil.
 func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result, error) {
-	db, err := h.acquire()
+	db, err := h.engine.Acquire()
 	if err != nil {
 		return result{}, err
 	}
@@ -71,15 +72,15 @@ func (h *Hub) readHistory(w *watcher, t task, fits func(bytes int) bool) (result
 		r.addCommits(w, t)
 	} else {
 		d := historyReader{
-			result: r, db: db.DB(), chunks: &h.history, fits: fits,
+			result: r, db: db.DB, chunks: &h.history, fits: fits,
 			w: w, span: keyrange.Of(w.Key, w.End), from: mvcc.Revision{Main: t.from, Sub: t.fromSub},
 		}
-		err = d.read(db.Revisions())
+		err = d.read(db.State.Load())
 		r = d.result
 	}
 	// Check this after reading: history that was compacted meanwhile may have been
 	// purged before it was read.
-	if _, c := db.Revisions(); t.from < c {
+	if c := db.State.Load().Compacted; t.from < c {
 		return result{compacted: c, through: t.from - 1}, nil
 	}
 	if err != nil {
@@ -117,9 +118,10 @@ type historyReader struct {
 	from   mvcc.Revision
 }
 
-func (r *historyReader) read(current, compacted int64) (err error) {
+func (r *historyReader) read(st *engine.State) (err error) {
+	current := st.Current
 	r.through, r.current = current, current
-	if r.from.Main < compacted || r.from.Main > current {
+	if r.from.Main < st.Compacted || r.from.Main > current {
 		return nil
 	}
 	if r.span.Single {
@@ -274,7 +276,7 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 	if !ok || c.Revision != e.Revision {
 		// A missing version means damage. A purge keeps the revision of the
 		// compaction itself, and waits for readers that started before the
-		// compaction (see epoch).
+		// compaction.
 		return nil, fmt.Errorf("damaged store: the event log lists a put of key %q at revision %d, but the version is missing", e.Key, e.Main)
 	}
 	found.Value, found.Meta = bytes.Clone(c.Value), c.Meta
@@ -285,12 +287,12 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 // omitted if it was compacted. If the previous values make the batch too large,
 // withPrevious stops and removes the remaining events from r.
 func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvccpb.Event)) error {
-	db, err := h.acquire()
+	db, err := h.engine.Acquire()
 	if err != nil {
 		return err
 	}
 	defer db.Release()
-	reader := mvcc.Reader{DB: db.DB()}
+	reader := mvcc.Reader{DB: db.DB}
 	size := 0
 	for i, e := range r.events {
 		if size >= h.Limits.Split {
@@ -305,7 +307,7 @@ func (h *Hub) withPrevious(r *result, fits func(bytes int) bool, emit func(*mvcc
 		// Check this after reading, because history that was compacted meanwhile
 		// may have been purged. The check is also needed for cached versions that
 		// were compacted since they were read.
-		if _, compacted := db.Revisions(); e.Main-1 < compacted {
+		if e.Main-1 < db.State.Load().Compacted {
 			emit(e.message())
 		} else {
 			emit(e.withPrev.Load())

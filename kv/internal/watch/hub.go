@@ -5,8 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
-
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -23,7 +22,7 @@ import (
 // matter whether an event is read from memory or from disk, or is found twice.
 type Hub struct {
 	Limits  Limits // constant while there are watches
-	acquire func() (Database, error)
+	engine  *engine.Engine
 	queue   commitQueue
 	history chunkCache    // recently read parts of the event log
 	queued  chan struct{} // has a value if queue is not empty and the goroutine must dispatch it
@@ -39,20 +38,10 @@ type Hub struct {
 	running sync.WaitGroup
 }
 
-// Database is a database of the store that is kept open for a reader.
-type Database interface {
-	DB() *pebble.DB
-	// Revisions returns the current revision, and the one below which history is
-	// compacted.
-	Revisions() (current, compacted int64)
-	Release()
-}
-
-// NewHub returns a hub. acquire must return the current database of the store, or
-// [ErrClosed].
-func NewHub(acquire func() (Database, error)) *Hub {
+// NewHub returns a hub that reads history from e.
+func NewHub(e *engine.Engine) *Hub {
 	return &Hub{
-		Limits: defaultLimits(), acquire: acquire,
+		Limits: defaultLimits(), engine: e,
 		queued: make(chan struct{}, 1), groups: map[*Group]struct{}{}, index: newIndex(),
 	}
 }
@@ -184,16 +173,15 @@ func (h *Hub) unlock() {
 
 // add registers w and returns the current revision.
 func (h *Hub) add(w *watcher) (revision int64, err error) {
-	db, err := h.acquire()
-	if err != nil {
-		return 0, err
+	db := h.engine.Live()
+	if db == nil {
+		return 0, engine.ErrClosed
 	}
-	revision, _ = db.Revisions()
-	db.Release()
+	revision = db.State.Load().Current
 	h.mu.Lock()
 	defer h.unlock()
 	if h.closed || w.group.closed {
-		return 0, ErrClosed
+		return 0, engine.ErrClosed
 	}
 	if len(h.index.all) == 0 { // this is the first watch
 		h.tail.reset(h.queue.restart(true))
@@ -255,7 +243,7 @@ func (h *Hub) startDispatcher() {
 }
 
 // Close stops the hub's background goroutine and wakes every [Group], whose Poll then
-// returns [ErrClosed].
+// returns [engine.ErrClosed].
 func (h *Hub) Close() {
 	h.mu.Lock()
 	if !h.closed {

@@ -3,11 +3,13 @@ package watch
 import (
 	"cmp"
 	"fmt"
+	"log/slog"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -15,24 +17,19 @@ import (
 type testStore struct {
 	testing.TB
 	*Hub
-	db      *pebble.DB
+	db      *engine.Database
 	writer  mvcc.Writer
 	current int64
 }
 
 func newTestStore(t testing.TB) *testStore {
 	t.Helper()
-	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Comparer: mvcc.NewComparer(), FormatMajorVersion: pebble.FormatNewest})
-	must(t, err)
-	t.Cleanup(func() { must(t, db.Close()) })
-	s := &testStore{TB: t, db: db, current: 1}
-	s.Hub = NewHub(func() (Database, error) { return s, nil })
-	return s
+	e := engine.New(engine.Options{FS: vfs.NewMem(), CacheBytes: 8 << 20, MemTableBytes: 8 << 20, Logger: slog.New(slog.DiscardHandler)})
+	must(t, e.FS.MkdirAll("kv", 0o755))
+	must(t, e.Open("kv", func(*engine.Database) error { return nil }))
+	t.Cleanup(func() { must(t, e.Close()) })
+	return &testStore{TB: t, Hub: NewHub(e), db: e.Live(), current: 1}
 }
-
-func (s *testStore) DB() *pebble.DB                        { return s.db }
-func (s *testStore) Revisions() (current, compacted int64) { return s.current, -1 }
-func (s *testStore) Release()                              {}
 
 // put writes a new key in a revision of its own.
 func (s *testStore) put(key, value string) {
@@ -47,8 +44,9 @@ func (s *testStore) write(changes ...mvcc.Change) {
 	for i := range changes {
 		changes[i].Revision = mvcc.Revision{Main: s.current, Sub: uint32(i)}
 	}
-	b := s.db.NewBatch()
+	b := s.db.DB.NewBatch()
 	must(s, cmp.Or(s.writer.Write(b, changes), b.Commit(pebble.NoSync)))
+	s.db.Publish(&engine.State{Current: s.current, Compacted: -1})
 	s.Publish(changes, true, s.current)
 }
 

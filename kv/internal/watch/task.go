@@ -3,6 +3,7 @@ package watch
 import (
 	"slices"
 
+	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -25,7 +26,7 @@ func (h *Hub) take(g *Group, ws []*watcher) ([]*watcher, task, error) {
 	h.mu.Lock()
 	defer h.unlock()
 	if h.closed || g.closed {
-		return ws, task{}, ErrClosed
+		return ws, task{}, engine.ErrClosed
 	}
 	h.dispatch()
 	for len(g.ready) > 0 {

@@ -1,7 +1,8 @@
-package kv
+package engine
 
 import (
 	"errors"
+	"log/slog"
 	"syscall"
 	"testing"
 
@@ -20,7 +21,7 @@ func TestInterruptedSystemCalls(t *testing.T) {
 			return with
 		}
 		return nil
-	})), s: New(Options{})}
+	})), e: New(Options{Logger: slog.New(slog.DiscardHandler)})}
 	f, err := fs.Create("a", vfs.WriteCategoryUnspecified)
 	must(t, err)
 	for name, call := range map[string]func() error{

@@ -1,18 +1,17 @@
-package kv
+package mvcc
 
 import (
 	"bytes"
-	"context"
 	"sync"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
-// pageCounts remembers how many keys remain of lists that clients read in pages, at a fixed
+// PageCounts remembers how many keys remain of lists that clients read in pages, at a fixed
 // revision. Each page must state that number. The summary of the database can't provide it for
 // ranges in which keys were created or deleted since that revision, and counting these again
 // for each page would take quadratic time.
-type pageCounts struct {
+type PageCounts struct {
 	mu    sync.Mutex
 	lists [256]pageCount
 	next  int // the element to replace next
@@ -29,7 +28,7 @@ type pageCount struct {
 const maxPageCountKeys = 8 << 10
 
 // find returns the position of the count that is closest before s in the same list, or -1.
-func (p *pageCounts) find(s keyrange.Span, rev int64) int {
+func (p *PageCounts) find(s keyrange.Span, rev int64) int {
 	best := -1
 	for i := range p.lists {
 		l := &p.lists[i]
@@ -41,10 +40,10 @@ func (p *pageCounts) find(s keyrange.Span, rev int64) int {
 	return best
 }
 
-// countPage returns the number of keys in s at revision rev. It also remembers the count for
-// the next page, which starts at or just after the key last. That key follows n others in s.
-func (v *view) countPage(ctx context.Context, s keyrange.Span, rev int64, last []byte, n int64) (int64, error) {
-	p := &v.handle.pages
+// Count returns the number of keys in s at revision rev, and calls scan for the part that it must
+// count. It also remembers the count for the next page, which starts at or just after the key
+// last. That key follows n others in s.
+func (p *PageCounts) Count(s keyrange.Span, rev int64, last []byte, n int64, scan func(keyrange.Span) (int64, error)) (int64, error) {
 	var known pageCount
 	p.mu.Lock()
 	at := p.find(s, rev)
@@ -57,7 +56,7 @@ func (v *view) countPage(ctx context.Context, s keyrange.Span, rev int64, last [
 	if at >= 0 {
 		unknown = keyrange.Span{From: known.span.From, To: s.From}
 	}
-	count, err := v.count(ctx, unknown, rev)
+	count, err := scan(unknown)
 	if at >= 0 {
 		count = known.count - count
 	}

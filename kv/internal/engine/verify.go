@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"bytes"
@@ -15,32 +15,30 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
 const tableSuffix = ".sst"
 
 func isTable(name string) bool { return strings.HasSuffix(name, tableSuffix) }
 
-// Verify implements [statemachine.Verifier]. It reads from the files, not from the store's
+// Verify checks the files of the current database. It reads from the files, not from the
 // cache. It holds no reference to the database while it reads tables, so it delays neither
 // Restore nor the deletion of compacted tables.
-func (s *Store) Verify(pace func(n int) error) error {
+func (e *Engine) Verify(pace func(n int) error) error {
 	// The engine may replace its manifest during the check, so an error must show twice.
-	if s.verifyLiveMetadata() != nil {
-		if err := s.verifyLiveMetadata(); err != nil {
+	if e.Use(e.verifyLiveMetadata) != nil {
+		if err := e.Use(e.verifyLiveMetadata); err != nil {
 			return err
 		}
 	}
-	tables, err := s.liveTables()
+	tables, err := e.liveTables()
 	if err != nil {
 		return err
 	}
 	for _, path := range tables {
-		err := s.verifyTable(path, pace)
+		err := e.verifyTable(path, pace)
 		if IsDamage(err) {
-			if now, _ := s.liveTables(); !slices.Contains(now, path) {
+			if now, _ := e.liveTables(); !slices.Contains(now, path) {
 				continue // a compaction has replaced the table
 			}
 		}
@@ -52,48 +50,41 @@ func (s *Store) Verify(pace func(n int) error) error {
 }
 
 // liveTables returns the paths of the tables that the current database uses.
-func (s *Store) liveTables() (paths []string, err error) {
-	h, err := s.acquire()
-	if err != nil {
-		return nil, err
-	}
-	defer h.release()
-	levels, err := h.db.SSTables()
-	for _, t := range slices.Concat(levels...) {
-		paths = append(paths, s.path(h.name, t.BackingSSTNum.String()+tableSuffix))
-	}
+func (e *Engine) liveTables() (paths []string, err error) {
+	err = e.Use(func(d *Database) error {
+		levels, err := d.DB.SSTables()
+		for _, t := range slices.Concat(levels...) {
+			paths = append(paths, e.Path(d.name, t.BackingSSTNum.String()+tableSuffix))
+		}
+		return err
+	})
 	return paths, err
 }
 
-func (s *Store) verifyLiveMetadata() error {
-	h, err := s.acquire()
-	if err != nil {
-		return err
+func (e *Engine) verifyLiveMetadata(d *Database) error {
+	if _, err := e.readCurrent(); err != nil {
+		return readError(e.Path(currentFile), err)
 	}
-	defer h.release()
-	if _, err := s.readCurrent(); err != nil {
-		return readError(s.path(currentFile), err)
-	}
-	return s.verifyMetadata(s.path(h.name))
+	return e.verifyMetadata(e.Path(d.name))
 }
 
 // verifyBeforeOpen looks for damage that Pebble would overlook when it opens the database in
 // dir. Pebble takes a database without a marker for a new one, and a damaged record for the end
 // of the manifest. In both cases it then deletes the tables that it no longer knows.
-func (s *Store) verifyBeforeOpen(dir string) error {
-	names, err := s.opt.FS.List(dir)
+func (e *Engine) verifyBeforeOpen(dir string) error {
+	names, err := e.FS.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if !slices.ContainsFunc(names, isTable) {
 		return nil // the database is new, or a crash has interrupted its creation
 	}
-	return s.verifyMetadata(dir)
+	return e.verifyMetadata(dir)
 }
 
 // verifyMetadata checks the markers, the options and the manifest of the database in dir.
-func (s *Store) verifyMetadata(dir string) error {
-	desc, err := pebble.Peek(dir, s.opt.FS)
+func (e *Engine) verifyMetadata(dir string) error {
+	desc, err := pebble.Peek(dir, e.FS)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return damageIn(dir, err)
@@ -103,15 +94,15 @@ func (s *Store) verifyMetadata(dir string) error {
 		return damageIn(dir, errors.New("a marker file is missing"))
 	}
 	if name := desc.OptionsFilename; name != "" {
-		b, err := readFile(s.opt.FS, name)
+		b, err := readFile(e.FS, name)
 		if err == nil {
-			err = s.readOnlyOptions().CheckCompatibility(dir, string(b))
+			err = e.readOnlyOptions().CheckCompatibility(dir, string(b))
 		}
 		if err != nil {
 			return readError(name, err)
 		}
 	}
-	b, err := readFile(s.opt.FS, desc.ManifestFilename)
+	b, err := readFile(e.FS, desc.ManifestFilename)
 	if err == nil {
 		err = verifyManifest(b)
 	}
@@ -157,32 +148,32 @@ func skipRecord(r *record.Reader) bool {
 	return err == nil
 }
 
-// VerifyCheckpoint implements [statemachine.Verifier].
-func (s *Store) VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error {
+// VerifyCheckpoint checks the snapshot in dir; see [statemachine.Verifier].
+func (e *Engine) VerifyCheckpoint(dir string, through uint64, files []string, pace func(n int) error) error {
 	if through <= 1 && len(files) == 0 {
 		return nil // the empty state; see Restore
 	}
-	if err := s.verifyTables(dir, files, pace); err != nil {
+	if err := e.verifyTables(dir, files, pace); err != nil {
 		return err
 	}
-	db := s.opt.FS.PathJoin(dir, snapshotDBDir)
-	if err := s.verifyMetadata(db); err != nil {
+	db := e.FS.PathJoin(dir, SnapshotDB)
+	if err := e.verifyMetadata(db); err != nil {
 		return err
 	}
-	st, err := snapshotState(s, db)
-	if err == nil && st.applied < through {
-		return damageIn(db, fmt.Errorf("it contains the state at index %d, want %d", st.applied, through))
+	st, err := e.snapshotState(db)
+	if err == nil && st.Applied < through {
+		return damageIn(db, fmt.Errorf("it contains the state at index %d, want %d", st.Applied, through))
 	}
 	return err
 }
 
 // verifyTables verifies the tables among the given files of dir.
-func (s *Store) verifyTables(dir string, files []string, pace func(n int) error) error {
+func (e *Engine) verifyTables(dir string, files []string, pace func(n int) error) error {
 	for _, name := range files {
 		if !isTable(name) {
 			continue
 		}
-		if err := s.verifyTable(s.opt.FS.PathJoin(dir, name), pace); err != nil {
+		if err := e.verifyTable(e.FS.PathJoin(dir, name), pace); err != nil {
 			return err
 		}
 	}
@@ -192,15 +183,15 @@ func (s *Store) verifyTables(dir string, files []string, pace func(n int) error)
 // verifyTable compares each block of a table with its checksum. Pebble's
 // ValidateBlockChecksums is not used, because it decompresses each block, and skips the blocks
 // that hold older versions of values.
-func (s *Store) verifyTable(path string, pace func(n int) error) error {
-	f, err := s.opt.FS.Open(path)
+func (e *Engine) verifyTable(path string, pace func(n int) error) error {
+	f, err := e.FS.Open(path)
 	if err != nil {
 		return readError(path, err)
 	}
 	readable, err := sstable.NewSimpleReadable(f)
 	var r *sstable.Reader
 	if err == nil {
-		r, err = sstable.NewReader(context.Background(), readable, s.readOnlyOptions().MakeReaderOptions())
+		r, err = sstable.NewReader(context.Background(), readable, e.readOnlyOptions().MakeReaderOptions())
 	}
 	if err != nil {
 		closeQuietly(f)
@@ -241,24 +232,3 @@ func (s *Store) verifyTable(path string, pace func(n int) error) error {
 	}
 	return nil
 }
-
-// readOnlyOptions returns the options for reading a database without changing its directory.
-// Damage in that database is returned as an error, and does not stop the store.
-func (s *Store) readOnlyOptions() *pebble.Options {
-	o := &pebble.Options{
-		FS:            unlockedFS{s.opt.FS},
-		Comparer:      mvcc.NewComparer(),
-		ReadOnly:      true,
-		DisableWAL:    true,
-		Logger:        engineLog{s},
-		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
-	}
-	o.EnsureDefaults()
-	return o
-}
-
-// unlockedFS is a file system that creates no lock files.
-type unlockedFS struct{ vfs.FS }
-
-// Lock implements vfs.FS.
-func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }

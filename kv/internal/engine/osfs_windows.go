@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"io/fs"
@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// osFS is the file system of the operating system.
-var osFS vfs.FS = windowsFS{vfs.Default}
+// OS is the file system of the operating system.
+var OS vfs.FS = windowsFS{vfs.Default}
 
 // windowsFS opens files for reading with package fsys. Unlike Pebble's files, these can be
 // synced, and their hard links in old snapshots can be deleted while they are open.

@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"errors"
@@ -16,7 +16,7 @@ import (
 // error.
 type engineFS struct {
 	vfs.FS
-	s   *Store
+	e   *Engine
 	dir string
 }
 
@@ -32,30 +32,30 @@ func (fs engineFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 		return err
 	})
 	if err != nil {
-		fs.s.opt.Logger.Debug("kv: free space unknown", "dir", path, "err", err)
+		fs.e.Logger.Debug("kv: free space unknown", "dir", path, "err", err)
 		return u, vfs.ErrUnsupported
 	}
 	return u, nil
 }
 
 // retry runs change, an operation on the named file. For files of the database, it
-// retries while the disk is full. Store.Interrupt and Store.Close end the retries, unless
+// retries while the disk is full. kv.Store.Interrupt and Close end the retries, unless
 // the file is Pebble's manifest.
 func (fs engineFS) retry(name string, change func() error) error {
 	if !strings.HasPrefix(name, fs.dir) {
 		return change()
 	}
 	if base := fs.PathBase(name); strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "marker.manifest.") {
-		return fs.s.room.RetryPastClose(change) // an error here would end the process; see Options.Fatal
+		return fs.e.Room.RetryPastClose(change) // an error here would end the process; see Options.Fatal
 	}
-	return fs.s.room.Retry(change)
+	return fs.e.Room.Retry(change)
 }
 
 // Create implements vfs.FS.
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	compaction := c == "pebble-compaction" || c == "pebble-blob-file-rewrite"
 	if compaction || c == "pebble-memtable-flush" {
-		fs.s.waitToRetry()
+		fs.e.waitToRetry()
 	}
 	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
 	err := f.retry(func() (err error) {
@@ -89,14 +89,14 @@ func (fs engineFS) Rename(from, to string) error {
 
 // waitToRetry delays background work until retryDelay after the last failure. The
 // engine itself would retry in a tight loop.
-func (s *Store) waitToRetry() {
-	wait := time.Until(time.Unix(0, s.retryAt.Load()))
+func (e *Engine) waitToRetry() {
+	wait := time.Until(time.Unix(0, e.retryAt.Load()))
 	if wait <= 0 {
 		return
 	}
 	select {
 	case <-time.After(wait):
-	case <-s.closing:
+	case <-e.closing:
 	}
 }
 
@@ -173,7 +173,7 @@ func repeat(call func() error) (err error) {
 
 func (f engineFile) checkSync(err error) error {
 	if err != nil && strings.HasPrefix(f.name, f.fs.dir) {
-		f.fs.s.fail(fmt.Errorf("sync %s: %w", f.name, err))
+		f.fs.e.Fail(fmt.Errorf("sync %s: %w", f.name, err))
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"context"
@@ -12,20 +12,20 @@ import (
 // versions that were superseded at or before the compacted revision, and the
 // tombstones and event log records before it.
 //
-// Each member purges by itself. Reads, commands and [Store.Hash] return the same
+// Each member purges by itself. Reads, commands and hashes return the same
 // results no matter how far the purge has got. Its progress is not stored: the
 // event log starts where the purge has stopped.
 //
 // Two rules make this safe. A purge starts only after the readers that began before
-// the compaction have finished opening iterators (see epoch). And older versions of a
+// the compaction have finished opening iterators (see Engine.nextEpoch). And older versions of a
 // key are deleted before or together with newer ones, so that after a crash, when
 // only some of the deletes are on disk, no outdated version is the newest one left.
 //
 // The purger works in small batches with pauses in between, so that writes of the
 // applier don't queue behind it. Between purges it builds the index, if that is needed.
 type purger struct {
-	s           *Store
-	database    *database
+	e           *Engine
+	database    *Database
 	wake        chan struct{} // has a value if there may be work
 	quit        chan struct{} // closed to stop the purger
 	done        chan struct{} // closed when it has stopped
@@ -36,25 +36,25 @@ type purger struct {
 	progressed chan struct{} // closed and replaced when purgedTo increases
 }
 
-// purgeLimits bound how much compacted history is deleted at once. Tests lower them.
-type purgeLimits struct {
-	window    int           // approximate memory use of one purgeWindow, in bytes
-	batch     int           // size of one batch of deletes, in bytes
-	minPause  time.Duration // minimum pause between two batches
-	indexStep int           // bytes of versions that one step of an indexBuilder reads
+// PurgeLimits bound how much compacted history is deleted at once. Tests lower them.
+type PurgeLimits struct {
+	Window    int           // approximate memory use of one purgeWindow, in bytes
+	Batch     int           // size of one batch of deletes, in bytes
+	MinPause  time.Duration // minimum pause between two batches
+	IndexStep int           // bytes of versions that one step of an indexBuilder reads
 
-	beforeBatch func(quit <-chan struct{}) error // called before each batch, if set
+	BeforeBatch func(quit <-chan struct{}) error // called before each batch, if set
 }
 
-func defaultPurgeLimits() purgeLimits {
-	return purgeLimits{window: 16 << 20, batch: 64 << 10, minPause: time.Millisecond, indexStep: 4 << 20}
+func defaultPurgeLimits() PurgeLimits {
+	return PurgeLimits{Window: 16 << 20, Batch: 64 << 10, MinPause: time.Millisecond, IndexStep: 4 << 20}
 }
 
 // startPurge starts the goroutine that deletes compacted history from d, which is about
 // to be used.
-func (s *Store) startPurge(d *database) {
+func (e *Engine) startPurge(d *Database) {
 	d.purger = &purger{
-		s: s, database: d, purgedTo: -1,
+		e: e, database: d, purgedTo: -1,
 		wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{}), progressed: make(chan struct{}),
 	}
 	d.purger.notify()
@@ -63,6 +63,9 @@ func (s *Store) startPurge(d *database) {
 
 // notify tells the purger that there may have been a compaction, or that the index is needed.
 func (p *purger) notify() {
+	if p == nil { // the database is that of a snapshot
+		return
+	}
 	select {
 	case p.wake <- struct{}{}:
 	default:
@@ -76,7 +79,8 @@ func (p *purger) stop() {
 	<-p.done
 }
 
-var errPurgeStopped = errors.New("stopped")
+// ErrPurgeStopped ends the work of a purger without stopping the engine.
+var ErrPurgeStopped = errors.New("stopped")
 
 func (p *purger) run() {
 	defer close(p.done)
@@ -91,11 +95,11 @@ func (p *purger) run() {
 		if err == nil && !worked {
 			worked, err = builder.step()
 		}
-		if errors.Is(err, errPurgeStopped) {
+		if errors.Is(err, ErrPurgeStopped) {
 			return
 		}
 		if err != nil {
-			p.s.fail(err)
+			p.e.Fail(err)
 			return
 		}
 		if worked {
@@ -106,11 +110,11 @@ func (p *purger) run() {
 
 // purgeCompacted deletes all compacted history, and reports whether there was any.
 func (p *purger) purgeCompacted() (worked bool, err error) {
-	compacted := p.database.state.Load().compacted
+	compacted := p.database.State.Load().Compacted
 	if compacted <= p.purgedTo {
 		return false, nil
 	}
-	p.s.nextEpoch(p.database).Wait()
+	p.e.nextEpoch(p.database).Wait()
 	if err := p.purge(compacted); err != nil {
 		return true, fmt.Errorf("purge the history before revision %d: %w", compacted, err)
 	}
@@ -127,10 +131,10 @@ func (p *purger) purgeCompacted() (worked bool, err error) {
 // is idle. It is extended while Pebble is behind with flushes and compactions.
 func (p *purger) pause(worked time.Duration) error {
 	wait := worked / idleWorkRatio
-	if at := p.database.state.Load().applied; at != p.lastApplied {
+	if at := p.database.State.Load().Applied; at != p.lastApplied {
 		p.lastApplied, wait = at, worked
 	}
-	wait = max(wait, p.s.purge.minPause)
+	wait = max(wait, p.e.Purge.MinPause)
 	for {
 		if err := p.sleep(wait); err != nil || !p.engineBusy() {
 			return err
@@ -142,7 +146,7 @@ func (p *purger) pause(worked time.Duration) error {
 func (p *purger) sleep(d time.Duration) error {
 	select {
 	case <-p.quit:
-		return errPurgeStopped
+		return ErrPurgeStopped
 	case <-time.After(d):
 		return nil
 	}
@@ -162,73 +166,46 @@ const (
 // It looks at the size of the memtables, not at their number: a newly opened Pebble
 // accumulates several small memtables before it flushes.
 func (p *purger) engineBusy() bool {
-	m := p.database.db.Metrics()
-	return m.MemTable.Size >= busyMemTables*uint64(p.s.opt.MemTableBytes) || m.ReadAmp() >= busyReadAmp
+	m := p.database.DB.Metrics()
+	return m.MemTable.Size >= busyMemTables*uint64(p.e.MemTableBytes) || m.ReadAmp() >= busyReadAmp
 }
 
-// Purged waits until the history that was compacted before the call is deleted on
-// this member, and the deletion is durable. The errors are [ErrClosed], and those
-// of ctx and of the disk.
-func (s *Store) Purged(ctx context.Context) error {
+// Purged waits until the history that was compacted before the call is durably deleted.
+func (e *Engine) Purged(ctx context.Context) error {
+	var d *Database
+	var compacted int64
 	for {
-		h, err := s.acquire()
-		if err != nil {
-			return err
+		if live := e.Live(); live == nil {
+			return ErrClosed
+		} else if live != d { // Restore may replace the database during the wait
+			d, compacted = live, live.State.Load().Compacted
 		}
-		p, compacted := h.purger, h.state.Load().compacted
-		h.release()
-		if ended, err := p.wait(ctx, compacted); err != nil {
-			return err
-		} else if ended {
-			continue // the store was closed, or Restore replaced the database
-		}
-		return s.Prepare()
-	}
-}
-
-// wait blocks until compacted history is deleted up to the given revision. ended is true
-// if the purger stopped first.
-func (p *purger) wait(ctx context.Context, compacted int64) (ended bool, err error) {
-	for {
-		p.mu.Lock()
-		purgedTo, moved := p.purgedTo, p.progressed
-		p.mu.Unlock()
+		purgedTo, progressed := d.purger.progress()
 		if purgedTo >= compacted {
-			return false, nil
+			return e.Use(e.Flush)
 		}
 		select {
-		case <-moved:
-		case <-p.done:
-			return true, p.s.failure()
+		case <-progressed:
+		case <-d.purger.done:
+			if err := e.Failure(); err != nil {
+				return err
+			}
 		case <-ctx.Done():
-			return false, fmt.Errorf("wait for the purge of the history before revision %d: %w", compacted, ctx.Err())
+			return fmt.Errorf("wait for the purge of the history before revision %d: %w", compacted, ctx.Err())
 		}
 	}
 }
 
-// reached reports whether compacted history is deleted up to the given revision.
-func (p *purger) reached(compacted int64) bool {
+// IsPurged reports whether all compacted history is deleted.
+func (d *Database) IsPurged() bool {
+	purgedTo, _ := d.purger.progress()
+	return purgedTo >= d.State.Load().Compacted
+}
+
+// progress returns the compacted revision up to which history is deleted, and a channel that is
+// closed when that revision increases.
+func (p *purger) progress() (int64, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.purgedTo >= compacted
-}
-
-// epoch counts the readers of a database that started between two compactions. A reader
-// first looks up the current revision and then opens iterators as it needs them, so a
-// purge must wait for these readers, or it could delete versions that they are about to
-// read.
-type epoch struct {
-	sync.WaitGroup
-	of *database
-}
-
-// nextEpoch returns the wait group of the readers that acquired d since the previous
-// call, and starts a new group for later readers. The caller waits for the returned group
-// before it deletes compacted history. Later readers already see the compaction.
-func (s *Store) nextEpoch(d *database) *epoch {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	previous := d.epoch
-	d.epoch = &epoch{of: d}
-	return previous
+	return p.purgedTo, p.progressed
 }

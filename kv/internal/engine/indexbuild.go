@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ type indexBuilder struct {
 // step does a small part of the search or the build. It returns false if no work is left.
 func (b *indexBuilder) step() (worked bool, err error) {
 	d := b.p.database
-	if phase := d.index.phase.Load(); phase != b.phase {
+	if phase := d.Index.Phase.Load(); phase != b.phase {
 		b.phase, b.next = phase, nil
 	}
 	started := time.Now()
@@ -54,8 +54,8 @@ func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
 	if b.next != nil {
 		lower, b.next = b.next, nil
 	}
-	left := b.p.s.purge.indexStep
-	err = mvcc.VisitEntries(b.p.database.db, lower, upper, func(it *pebble.Iterator) (bool, error) {
+	left := b.p.e.Purge.IndexStep
+	err = mvcc.VisitEntries(b.p.database.DB, lower, upper, func(it *pebble.Iterator) (bool, error) {
 		if left < 0 {
 			b.next = bytes.Clone(it.Key())
 			return false, nil
@@ -75,14 +75,14 @@ func (b *indexBuilder) visit(f func(*mvcc.Change)) (done bool, err error) {
 // search looks for a large value.
 func (b *indexBuilder) search() error {
 	found := false
-	done, err := b.visit(func(c *mvcc.Change) { found = found || len(c.Value) >= largeValue })
+	done, err := b.visit(func(c *mvcc.Change) { found = found || len(c.Value) >= LargeValue })
 	switch {
 	case err != nil:
 		return err
 	case found:
 		return b.advance(indexBuilding)
 	case done:
-		return b.advance(indexUnneeded)
+		return b.advance(IndexUnneeded)
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (b *indexBuilder) search() error {
 // build adds the index entries of the next versions.
 func (b *indexBuilder) build() error {
 	d := b.p.database
-	batch := d.db.NewBatch()
+	batch := d.DB.NewBatch()
 	defer closeQuietly(batch)
 	done, err := b.visit(func(c *mvcc.Change) { b.writer.WriteIndexEntry(batch, c) })
 	if err == nil {
@@ -100,40 +100,40 @@ func (b *indexBuilder) build() error {
 		return err
 	}
 	// The applier looks up keys in flushed tables only, so the entries must be there first.
-	for err = b.p.s.flush(d); diskio.IsFull(err); err = b.p.s.flush(d) {
-		if err := b.p.sleep(b.p.s.retryDelay); err != nil {
+	for err = b.p.e.Flush(d); diskio.IsFull(err); err = b.p.e.Flush(d) {
+		if err := b.p.sleep(b.p.e.RetryDelay); err != nil {
 			return err
 		}
 	}
 	if err != nil {
 		return err
 	}
-	return b.advance(indexComplete)
+	return b.advance(IndexComplete)
 }
 
 // advance moves the index to the next phase, unless the applier has changed the phase
 // meanwhile. Except at the end of a build, it deletes all entries, which may be outdated.
 func (b *indexBuilder) advance(next int32) error {
 	d := b.p.database
-	batch := d.db.NewBatch()
+	batch := d.DB.NewBatch()
 	defer closeQuietly(batch)
-	if next != indexComplete {
+	if next != IndexComplete {
 		lower, upper := mvcc.IndexBounds()
-		err := mvcc.VisitEntries(d.db, lower, upper, func(*pebble.Iterator) (bool, error) {
+		err := mvcc.VisitEntries(d.DB, lower, upper, func(*pebble.Iterator) (bool, error) {
 			return false, batch.DeleteRange(lower, upper, nil)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	d.lockWrites()
-	defer d.unlockWrites()
-	state, _, err := readUnversioned(d.db, stateKey)
-	if err != nil || !d.index.phase.CompareAndSwap(b.phase, next) {
+	d.LockWrites()
+	defer d.UnlockWrites()
+	state, _, err := Get(d.DB, StateKey)
+	if err != nil || !d.Index.Phase.CompareAndSwap(b.phase, next) {
 		return err
 	}
-	if err := d.index.setState(batch, state); err != nil {
+	if err := d.Index.SetState(batch, state); err != nil {
 		return err
 	}
-	return d.db.Apply(batch, pebble.NoSync)
+	return d.DB.Apply(batch, pebble.NoSync)
 }

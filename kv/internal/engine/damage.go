@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"errors"
@@ -15,14 +15,13 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// IsDamage reports whether an operation of a store failed because a file is damaged or
-// missing. A read that failed in this way can be repeated at another member.
+// IsDamage reports whether err was caused by a damaged or missing file.
 func IsDamage(err error) bool {
 	return errors.Is(err, statemachine.ErrDamaged) || pebble.IsCorruptionError(err)
 }
 
-// Damaged implements [statemachine.Verifier].
-func (s *Store) Damaged() <-chan error { return s.damaged }
+// Damaged returns a channel that receives the error with which damage has stopped the engine.
+func (e *Engine) Damaged() <-chan error { return e.damaged }
 
 // damageIn returns a [statemachine.ErrDamaged] for the given file or directory. It keeps the
 // first line of cause: Pebble's errors have a line for each affected table.
@@ -53,24 +52,24 @@ func engineError(path string, err error) error {
 
 // dataCorruption is called when a read or a compaction meets a damaged or missing table.
 // Without this handler, Pebble would end the process.
-func (s *Store) dataCorruption(info pebble.DataCorruptionInfo) {
-	s.fail(damageIn(info.Path, info.Details))
+func (e *Engine) dataCorruption(info pebble.DataCorruptionInfo) {
+	e.Fail(damageIn(info.Path, info.Details))
 }
 
 // Open implements vfs.FS.
 func (fs engineFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := fs.FS.Open(name, opts...)
-	if err != nil || !strings.HasSuffix(name, tableSuffix) {
+	if err != nil || !isTable(name) {
 		return f, err
 	}
-	return tableFile{File: f, s: fs.s, name: name}, nil
+	return tableFile{File: f, e: fs.e, name: name}, nil
 }
 
 // tableFile is a table that the engine reads. It reports a truncated file and an unreadable
 // block as damage, which Pebble doesn't.
 type tableFile struct {
 	vfs.File
-	s    *Store
+	e    *Engine
 	name string
 }
 
@@ -79,7 +78,7 @@ func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
 	if n < len(b) && (err == io.EOF || diskio.IsLost(err)) {
 		err = damageIn(f.name, fmt.Errorf("read at byte %d: %w", off+int64(n), err))
-		f.s.fail(err)
+		f.e.Fail(err)
 	}
 	return n, err
 }

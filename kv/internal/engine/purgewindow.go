@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"bytes"
@@ -67,11 +67,11 @@ type purgeKey struct {
 func (w *purgeWindow) read(from []byte) error {
 	var events []mvcc.Event
 	end := mvcc.AppendEventKey(nil, mvcc.Revision{Main: w.compacted + 1})
-	return mvcc.VisitEntries(w.p.database.db, from, end, func(it *pebble.Iterator) (bool, error) {
+	return mvcc.VisitEntries(w.p.database.DB, from, end, func(it *pebble.Iterator) (bool, error) {
 		if err := w.p.checkStopped(); err != nil {
 			return false, err
 		}
-		if w.size >= w.p.s.purge.window {
+		if w.size >= w.p.e.Purge.Window {
 			w.next = bytes.Clone(it.Key())
 			return false, nil
 		}
@@ -102,14 +102,14 @@ func (w *purgeWindow) read(from []byte) error {
 func (p *purger) checkStopped() error {
 	select {
 	case <-p.quit:
-		return errPurgeStopped
+		return ErrPurgeStopped
 	default:
 		return nil
 	}
 }
 
 func (w *purgeWindow) addEvent(e mvcc.Event) {
-	k := w.keys[unsafeString(e.Key)]
+	k := w.keys[string(e.Key)]
 	if k == nil {
 		k = &purgeKey{first: e.Revision, created: e.Created}
 		w.keys[string(e.Key)] = k
@@ -126,7 +126,7 @@ func (w *purgeWindow) addEvent(e mvcc.Event) {
 func (w *purgeWindow) delete() (err error) {
 	// Visit the keys in the order of the database, so that each search starts near
 	// the previous one.
-	it, err := w.p.database.db.NewIter(nil)
+	it, err := w.p.database.DB.NewIter(nil)
 	if err != nil {
 		return fmt.Errorf("find versions: %w", err)
 	}
@@ -196,7 +196,7 @@ func (w *purgeWindow) removeVersions(it *pebble.Iterator, user []byte, k *purgeK
 // has finished a purge. They must go too, or one of them would become the newest.
 func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (earlier []mvcc.Revision, err error) {
 	w.key = mvcc.AppendSuffix(w.key, first)
-	if w.p.database.index.complete() {
+	if w.p.database.Index.Complete() {
 		mvcc.ToIndexKey(w.key)
 	}
 	for it.SeekPrefixGE(w.key); it.Valid(); it.Next() {
@@ -217,7 +217,7 @@ func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (ear
 
 func (w *purgeWindow) openBatch() *pebble.Batch {
 	if w.batch == nil {
-		w.batch = w.p.database.db.NewBatch()
+		w.batch = w.p.database.DB.NewBatch()
 	}
 	return w.batch
 }
@@ -227,7 +227,7 @@ func (w *purgeWindow) remove(key []byte) error {
 	if err := w.p.database.deleteVersion(w.openBatch(), key); err != nil {
 		return err
 	}
-	if w.batch.Len() < w.p.s.purge.batch {
+	if w.batch.Len() < w.p.e.Purge.Batch {
 		return nil
 	}
 	return w.flush()
@@ -238,13 +238,13 @@ func (w *purgeWindow) flush() error {
 	if w.batch == nil {
 		return nil
 	}
-	if step := w.p.s.purge.beforeBatch; step != nil {
+	if step := w.p.e.Purge.BeforeBatch; step != nil {
 		if err := step(w.p.quit); err != nil {
 			return err
 		}
 	}
-	if err := w.p.s.failure(); err != nil {
-		return errPurgeStopped
+	if err := w.p.e.Failure(); err != nil {
+		return ErrPurgeStopped
 	}
 	if err := w.p.database.apply(w.batch); err != nil {
 		return fmt.Errorf("write: %w", err)

@@ -1,4 +1,4 @@
-package kv
+package engine
 
 import (
 	"errors"
@@ -22,68 +22,73 @@ import (
 // are durable before CURRENT is changed to their name.
 const (
 	currentFile = "CURRENT"
-	firstDB     = "db-000001"
+	FirstDB     = "db-000001"
 )
 
-func (s *Store) path(elem ...string) string {
-	return s.opt.FS.PathJoin(append([]string{s.dir}, elem...)...)
+// TempPrefix starts the names of directories with temporary copies of the store. Open deletes
+// those that were left by a crash.
+const TempPrefix = "backup-"
+
+// Path returns the path of a file in the engine's directory.
+func (e *Engine) Path(elem ...string) string {
+	return e.FS.PathJoin(append([]string{e.Dir}, elem...)...)
 }
 
 // findCurrent returns the name of the current database and deletes all others.
-func (s *Store) findCurrent() (name string, err error) {
-	disk := s.opt.FS
-	list, err := disk.List(s.dir)
+func (e *Engine) findCurrent() (name string, err error) {
+	disk := e.FS
+	list, err := disk.List(e.Dir)
 	if err != nil {
 		return "", err
 	}
-	name, err = s.readCurrent()
+	name, err = e.readCurrent()
 	if errors.Is(err, fs.ErrNotExist) {
 		for _, f := range list {
 			if isDBName(f) {
-				return "", damageIn(s.dir, fmt.Errorf("it has a database %s but no file %s", f, currentFile))
+				return "", damageIn(e.Dir, fmt.Errorf("it has a database %s but no file %s", f, currentFile))
 			}
 		}
-		name, err = firstDB, s.writeCurrent(firstDB)
+		name, err = FirstDB, e.writeCurrent(FirstDB)
 	}
 	if err != nil {
 		return "", err
 	}
-	if _, err := disk.Stat(s.path(name)); err != nil && (name != firstDB || slices.ContainsFunc(list, isDBName)) {
-		return "", readError(s.path(currentFile), fmt.Errorf("it names the database %s, which does not exist: %w", name, err))
+	if _, err := disk.Stat(e.Path(name)); err != nil && (name != FirstDB || slices.ContainsFunc(list, isDBName)) {
+		return "", readError(e.Path(currentFile), fmt.Errorf("it names the database %s, which does not exist: %w", name, err))
 	}
 	for _, f := range list {
-		if f == name || !isDBName(f) && !strings.HasPrefix(f, backupPrefix) && f != currentFile+".tmp" {
+		if f == name || !isDBName(f) && !strings.HasPrefix(f, TempPrefix) && f != currentFile+".tmp" {
 			continue
 		}
-		if err := disk.RemoveAll(s.path(f)); err != nil {
+		if err := disk.RemoveAll(e.Path(f)); err != nil {
 			return "", fmt.Errorf("delete leftover %s: %w", f, err)
 		}
 	}
 	return name, nil
 }
 
-func (s *Store) readCurrent() (string, error) {
-	f, err := s.opt.FS.Open(s.path(currentFile))
+func (e *Engine) readCurrent() (string, error) {
+	f, err := e.FS.Open(e.Path(currentFile))
 	if err != nil {
 		return "", err
 	}
 	defer closeQuietly(f)
 	b, err := io.ReadAll(io.LimitReader(f, 64))
 	if err != nil {
-		return "", readError(s.path(currentFile), err)
+		return "", readError(e.Path(currentFile), err)
 	}
 	name, whole := strings.CutSuffix(string(b), "\n")
 	if !whole || !isDBName(name) {
-		return "", damageIn(s.dir, fmt.Errorf("%s is damaged: it contains %q", currentFile, b))
+		return "", damageIn(e.Dir, fmt.Errorf("%s is damaged: it contains %q", currentFile, b))
 	}
 	return name, nil
 }
 
 // writeCurrent durably makes name the current database.
-func (s *Store) writeCurrent(name string) error {
-	disk, tmp := s.opt.FS, s.path(currentFile+".tmp")
+func (e *Engine) writeCurrent(name string) error {
+	disk, tmp := e.FS, e.Path(currentFile+".tmp")
 	var f vfs.File
-	err := s.room.Retry(func() (err error) {
+	err := e.Room.Retry(func() (err error) {
 		if f, err = disk.Create(tmp, vfs.WriteCategoryUnspecified); err != nil {
 			return err
 		}
@@ -92,28 +97,26 @@ func (s *Store) writeCurrent(name string) error {
 		}
 		return nil
 	})
+	if err == nil { // not retried: after a failed sync, it is unknown what the file contains
+		err = errors.Join(f.Sync(), f.Close())
+	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", tmp, err)
 	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write %s: %w", tmp, err)
-	}
-	if err := disk.Rename(tmp, s.path(currentFile)); err != nil {
+	if err := disk.Rename(tmp, e.Path(currentFile)); err != nil {
 		return err
 	}
-	return syncDir(disk, s.dir)
+	return SyncDir(disk, e.Dir)
 }
 
-func syncDir(disk vfs.FS, dir string) error {
-	d, err := disk.OpenDir(dir)
+// SyncDir makes the entries of a directory durable.
+func SyncDir(disk vfs.FS, dir string) error { return syncAndClose(disk.OpenDir(dir)) }
+
+// syncAndClose takes the results of opening a file or directory, makes it durable, and closes it.
+func syncAndClose(f vfs.File, err error) error {
 	if err != nil {
 		return err
 	}
-	return syncAndClose(d)
-}
-
-// syncAndClose makes a file or directory durable and closes it.
-func syncAndClose(f vfs.File) error {
 	return withoutErrno(errors.Join(f.Sync(), f.Close()))
 }
 

@@ -1,0 +1,158 @@
+package engine
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Database is one Pebble database of the store. Restore replaces the store's database;
+// reads in progress keep using the database that they started with.
+type Database struct {
+	name      string // name of its directory
+	DB        *pebble.DB
+	State     atomic.Pointer[State] // as of the last commit; written only by the goroutine that calls Apply
+	Flushed   atomic.Bool           // set when more data became durable; reset by the applier
+	Unflushed atomic.Int64          // approximate number of bytes that are not flushed yet
+	Index     Index
+	Summary   *mvcc.Summary // set before the database becomes the current one; nil if it never does
+	Pages     mvcc.PageCounts
+	writing   chan struct{} // see LockWrites
+	readers   sync.WaitGroup
+	epoch     *sync.WaitGroup // contains new readers; see Engine.nextEpoch
+	purger    *purger         // set before the database becomes the current one; nil if it never does
+}
+
+// LockWrites must be called before a batch is applied or a flush is started, while the database
+// is in use. It keeps the phase of the index the same while the applier encodes and applies a
+// batch.
+//
+// The lock is a channel for the sake of tests with package synctest. Its holder may wait for the
+// disk, and a goroutine that waits for a mutex meanwhile, also for Pebble's, would stop the clock.
+func (d *Database) LockWrites() { d.writing <- struct{}{} }
+
+// UnlockWrites undoes LockWrites.
+func (d *Database) UnlockWrites() { <-d.writing }
+
+// Publish makes st visible to readers, after the batch that contains it was applied.
+func (d *Database) Publish(st *State) {
+	if d.State.Swap(st).Compacted != st.Compacted {
+		d.purger.notify()
+	}
+}
+
+// apply applies a batch of background work.
+func (d *Database) apply(b *pebble.Batch) error {
+	d.LockWrites()
+	defer d.UnlockWrites()
+	return d.DB.Apply(b, pebble.NoSync)
+}
+
+// openDatabase opens the database in the subdirectory name.
+func (e *Engine) openDatabase(name string) (*Database, error) {
+	d := &Database{name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
+	if err := e.verifyBeforeOpen(e.Path(name)); err != nil {
+		return nil, err
+	}
+	db, err := pebble.Open(e.Path(name), e.pebbleOptions(d))
+	if err != nil {
+		return nil, fmt.Errorf("open database %s: %w", name, engineError(e.Path(name), err))
+	}
+	d.DB = db
+	st, err := ReadState(db, nil)
+	if err == nil {
+		err = d.Index.load(db)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open database %s: %w", e.Path(name), err), db.Close())
+	}
+	d.State.Store(st)
+	return d, nil
+}
+
+// Durable returns the applied index that would survive a power loss.
+func (d *Database) Durable() (uint64, error) {
+	st, err := ReadState(d.DB, &pebble.IterOptions{OnlyReadGuaranteedDurable: true})
+	if err != nil {
+		return 0, fmt.Errorf("read the durable state of %s: %w", d.name, err)
+	}
+	return st.Applied, nil
+}
+
+// Flush makes everything durable that was applied before the call. If the disk is
+// full, it returns an error for which [diskio.IsFull] is true.
+func (e *Engine) Flush(d *Database) error {
+	if err := e.Failure(); err != nil {
+		return err
+	}
+	d.LockWrites()
+	done, err := d.DB.AsyncFlush()
+	d.UnlockWrites()
+	if err != nil {
+		return fmt.Errorf("flush database %s: %w", d.name, err)
+	}
+	for {
+		changed, full := e.Room.Full()
+		if full != nil {
+			return fmt.Errorf("flush database %s: %w", d.name, full)
+		}
+		select {
+		case <-done:
+			return e.Failure()
+		case <-changed:
+		case <-e.failed:
+			// Pebble retries a failed flush forever, so done may never be closed.
+			return e.Failure()
+		}
+	}
+}
+
+func closeQuietly(c io.Closer) { _ = c.Close() }
+
+// subtractFlushed subtracts flushed data from d.Unflushed. A memtable is slightly larger
+// than the batches that were written to it, so the result could be negative, and is
+// clamped to 0.
+func (d *Database) subtractFlushed(i pebble.FlushInfo) {
+	for {
+		old := d.Unflushed.Load()
+		now := max(0, old-int64(i.InputBytes))
+		if i.Err != nil || d.Unflushed.CompareAndSwap(old, now) {
+			return
+		}
+	}
+}
+
+// Get returns a copy of the value stored in db under a Pebble key. It does
+// not see changes of an Apply call in progress.
+func Get(db pebble.Reader, key []byte) (value []byte, ok bool, err error) {
+	v, closer, err := db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return nil, false, nil
+	}
+	if err != nil {
+		return nil, false, fmt.Errorf("read record %q: %w", key, err)
+	}
+	defer closeQuietly(closer)
+	return bytes.Clone(v), true, nil
+}
+
+// Scan visits the records stored in db with keys in [lower, upper), in order,
+// until visit fails. It does not see changes of an Apply call in progress.
+func Scan(db pebble.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
+	return mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return false, fmt.Errorf("read record %q: %w", it.Key(), err)
+		}
+		err = visit(it.Key(), v)
+		it.Next()
+		return true, err
+	})
+}

@@ -1,0 +1,233 @@
+// Package engine runs the Pebble database of a store: it opens, flushes, verifies and replaces the
+// database, and deletes compacted history in the background. Package kv decides what is written.
+//
+// Pebble's WAL is disabled, because the Raft log serves as one. Each batch includes a [State] with
+// the applied index, so a crash loses only whole batches at the end, and the log restores them.
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// ErrClosed is returned if the store has not been opened or is closed.
+var ErrClosed = errors.New("kv: the store is not open")
+
+// Engine owns the directory of a store. Open, Restore and Close must be called by one goroutine
+// at a time. The other methods may be called by any goroutine.
+type Engine struct {
+	Options
+	Dir   string        // set by Open
+	Room  *diskio.Room  // makes writers wait while the disk is full
+	cache *pebble.Cache // set by Open
+
+	mu      sync.RWMutex
+	live    *Database      // the current database; nil while the engine is not open
+	retired sync.WaitGroup // databases that Restore has replaced and that still have readers
+
+	Purge      PurgeLimits
+	RetryDelay time.Duration // see defaultRetryDelay
+	retryAt    atomic.Int64  // time before which failed background work is not retried, in Unix nanoseconds
+	closing    chan struct{} // closed by Close
+
+	failOnce sync.Once
+	failed   chan struct{} // closed once failErr is set
+	failErr  error
+	damaged  chan error // receives failErr if it is caused by damage
+}
+
+// New returns an engine that is not open yet.
+func New(opt Options) *Engine {
+	return &Engine{
+		Options: opt, Room: diskio.NewRoom(), Purge: defaultPurgeLimits(), RetryDelay: defaultRetryDelay,
+		closing: make(chan struct{}), failed: make(chan struct{}), damaged: make(chan error, 1),
+	}
+}
+
+// Fail stops the store permanently, because failed writes must not be repeated.
+func (e *Engine) Fail(err error) {
+	e.failOnce.Do(func() {
+		e.failErr = err
+		close(e.failed)
+		if errors.Is(err, statemachine.ErrDamaged) {
+			e.damaged <- err
+		}
+	})
+}
+
+// Failure returns the error that stopped the store, or nil.
+func (e *Engine) Failure() error {
+	select {
+	case <-e.failed:
+		return fmt.Errorf("kv: store %s stopped: %w", e.Dir, e.failErr)
+	default:
+		return nil
+	}
+}
+
+// Open opens the database in dir, or creates it. It calls attach before readers can see the
+// database. After a [statemachine.ErrDamaged], Open may be called again.
+func (e *Engine) Open(dir string, attach func(*Database) error) (err error) {
+	if e.Dir != "" {
+		return errors.New("kv: a store can be opened only once: create another with kv.New")
+	}
+	e.Dir = dir
+	defer func() {
+		if IsDamage(err) {
+			err = e.resetAfterDamage(err)
+		}
+	}()
+	name, err := e.findCurrent()
+	if err != nil {
+		return fmt.Errorf("kv: open store %s: %w", dir, err)
+	}
+	e.cache = pebble.NewCache(e.CacheBytes)
+	d, err := e.openDatabase(name)
+	if err == nil {
+		if err = e.RemoveUnfinished(d); err == nil {
+			err = attach(d)
+		}
+		if err != nil {
+			err = errors.Join(fmt.Errorf("open database %s: %w", e.Path(name), err), d.DB.Close())
+		}
+	}
+	if err != nil {
+		e.cache.Unref()
+		return fmt.Errorf("kv: %w", err)
+	}
+	e.startPurge(d)
+	e.setLive(d)
+	e.Room.Begin()
+	return nil
+}
+
+// resetAfterDamage makes a store whose Open has failed usable for another Open, and returns the
+// error for the caller.
+func (e *Engine) resetAfterDamage(err error) error {
+	if IsDamage(e.failErr) {
+		err = e.failErr // it names the file
+	}
+	err = readError(e.Dir, err)
+	e.Dir, e.failOnce, e.failErr = "", sync.Once{}, nil
+	e.failed, e.damaged = make(chan struct{}), make(chan error, 1)
+	return err
+}
+
+// Close waits for all readers, and flushes and closes the database. The engine must be open.
+func (e *Engine) Close() error {
+	d := e.setLive(nil)
+	e.retired.Wait()
+	d.readers.Wait()
+	d.purger.stop()
+	err := e.Flush(d)
+	if diskio.IsFull(err) {
+		err = nil // nothing is lost: the log still has everything that was not flushed
+	}
+	e.Room.Close()
+	close(e.closing)
+	defer e.cache.Unref()
+	return errors.Join(err, d.DB.Close())
+}
+
+// Writable returns an error if the engine has stopped or is not open. Only the goroutine that
+// calls Open, Restore and Close may call it.
+func (e *Engine) Writable() error {
+	if err := e.Failure(); err != nil || e.live != nil {
+		return err
+	}
+	return ErrClosed
+}
+
+// State returns the state of the current database. While the engine is not open, the state has
+// no revisions, no users and no migration.
+func (e *Engine) State() *State {
+	if d := e.Live(); d != nil {
+		return d.State.Load()
+	}
+	return &State{Auth: auth.New(), Migration: &migrationstate.Record{}}
+}
+
+// Live returns the current database, or nil. Unlike Acquire, it does not keep the database open.
+func (e *Engine) Live() *Database {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	return e.live
+}
+
+// Use calls f with the current database, and keeps it open meanwhile. A purge does not wait for
+// f, so f must not read the versions of keys.
+func (e *Engine) Use(f func(*Database) error) error {
+	h, err := e.Acquire()
+	if err != nil {
+		return err
+	}
+	defer h.Release()
+	h.DoneOpening()
+	return f(h.Database)
+}
+
+// Handle keeps a database open for a reader.
+type Handle struct {
+	*Database
+	epoch *sync.WaitGroup // nil after DoneOpening
+}
+
+// Acquire returns the current database. The caller must release it. Until the caller
+// calls DoneOpening or Release, later compactions delete nothing from disk.
+func (e *Engine) Acquire() (Handle, error) {
+	e.mu.RLock()
+	defer e.mu.RUnlock()
+	if e.live == nil {
+		return Handle{}, ErrClosed
+	}
+	e.live.readers.Add(1)
+	e.live.epoch.Add(1)
+	return Handle{e.live, e.live.epoch}, nil
+}
+
+// DoneOpening declares that the reader will open no more iterators, so that compacted
+// history can be deleted without waiting for this reader. Slow readers must call it
+// early.
+func (h *Handle) DoneOpening() {
+	if h.epoch != nil {
+		h.epoch.Done()
+		h.epoch = nil
+	}
+}
+
+// Release ends the use of the database.
+func (h *Handle) Release() {
+	h.DoneOpening()
+	h.readers.Done()
+}
+
+// setLive makes d the current database and returns the previous one.
+func (e *Engine) setLive(d *Database) *Database {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	old := e.live
+	e.live = d
+	return old
+}
+
+// nextEpoch returns the wait group of the readers that acquired d since the previous call, and
+// starts a new group for later readers. A reader first looks up the compacted revision and then
+// opens iterators as it needs them. So a purge must wait for the returned group, or it could
+// delete versions that these readers are about to read. Later readers already see the compaction.
+func (e *Engine) nextEpoch(d *Database) *sync.WaitGroup {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	previous := d.epoch
+	d.epoch = &sync.WaitGroup{}
+	return previous
+}

@@ -1,0 +1,135 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"runtime"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Options configures an [Engine]. See kv.Options. Only Fatal may be nil.
+type Options struct {
+	FS                        vfs.FS
+	CacheBytes, MemTableBytes int64
+	Logger                    *slog.Logger
+	Fatal                     func(error)
+}
+
+// pebbleOptions returns the options for database d. All databases share the cache.
+func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
+	o := &pebble.Options{
+		FS:                          engineFS{e.FS, e, e.Path(d.name)},
+		Cache:                       e.cache,
+		Comparer:                    mvcc.NewComparer(),
+		DisableWAL:                  true, // the raft log is the WAL
+		FormatMajorVersion:          engineFormat,
+		MemTableSize:                uint64(e.MemTableBytes),
+		MemTableStopWritesThreshold: 4,
+		L0CompactionThreshold:       8, // memtables are small, so merge more of them at once
+		L0StopWritesThreshold:       64,
+		LBaseMaxBytes:               64 << 20,
+		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, min(4, runtime.GOMAXPROCS(0)/2)) },
+		Logger:                      engineLog{e},
+		EventListener: &pebble.EventListener{
+			BackgroundError: e.backgroundError,
+			DataCorruption:  e.dataCorruption,
+			FlushEnd: func(i pebble.FlushInfo) {
+				d.Flushed.Store(true)
+				d.subtractFlushed(i)
+			},
+		},
+	}
+	for i := range o.Levels {
+		o.Levels[i].BlockSize = 16 << 10
+		o.Levels[i].IndexBlockSize = 64 << 10
+		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
+		o.Levels[i].FilterType = pebble.TableFilter
+	}
+	o.Experimental.L0CompactionConcurrency = 4
+	o.Experimental.SpanPolicyFunc = d.Index.spanPolicy
+	return o
+}
+
+// defaultRetryDelay is the time after a failure until background work of the engine
+// is tried again.
+const defaultRetryDelay = 5 * time.Second
+
+// engineFormat is the format of the engine's files. It does not follow the engine's
+// version: snapshots are also sent to members of other releases, and the previous
+// release can't open a store in a newer format. Raise it one release after the
+// release that can read the new format.
+const engineFormat = pebble.FormatValueSeparation
+
+// backgroundError is called when background work of the engine has failed: a flush,
+// a compaction, or reading the statistics of a table.
+//
+// Pebble retries this work forever, with new files each time. So the store continues
+// after a temporary error of the operating system. It also continues after a
+// disk-full error, unless the store is closing. Any other error means that data can't be
+// written or read, and stops the store: a member that can't flush can't compact its
+// log.
+func (e *Engine) backgroundError(err error) {
+	switch {
+	case errors.Is(err, pebble.ErrCancelledCompaction):
+	case IsDamage(err):
+		e.Fail(readError(e.Dir, err))
+	case diskio.IsFull(err) && e.Room.Active(), diskio.IsTemporary(err):
+		e.retryAt.Store(time.Now().Add(e.RetryDelay).UnixNano())
+		e.Logger.Warn("kv: background work failed; trying again", "err", err)
+	default:
+		e.Fail(fmt.Errorf("background write failed: %w", err))
+	}
+}
+
+// engineLog forwards Pebble's messages to the store's logger.
+type engineLog struct{ e *Engine }
+
+// Infof implements pebble.Logger.
+func (l engineLog) Infof(format string, args ...any) {
+	l.e.Logger.Debug("kv: " + fmt.Sprintf(format, args...))
+}
+
+// Errorf implements pebble.Logger.
+func (l engineLog) Errorf(format string, args ...any) {
+	l.e.Logger.Warn("kv: " + fmt.Sprintf(format, args...))
+}
+
+// Fatalf implements pebble.Logger. It must not return.
+func (l engineLog) Fatalf(format string, args ...any) {
+	err := fmt.Errorf("kv: storage engine: "+format, args...)
+	l.e.Fail(err)
+	if l.e.Fatal != nil {
+		l.e.Fatal(err)
+	}
+	panic(err)
+}
+
+// readOnlyOptions returns the options for reading a database without changing its directory.
+// Damage in that database is returned as an error, and does not stop the store.
+func (e *Engine) readOnlyOptions() *pebble.Options {
+	o := &pebble.Options{
+		FS:            unlockedFS{e.FS},
+		Comparer:      mvcc.NewComparer(),
+		ReadOnly:      true,
+		DisableWAL:    true,
+		Logger:        engineLog{e},
+		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
+	}
+	o.EnsureDefaults()
+	return o
+}
+
+// unlockedFS is a file system that creates no lock files.
+type unlockedFS struct{ vfs.FS }
+
+// Lock implements vfs.FS.
+func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }

@@ -1,0 +1,205 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// SnapshotDB is the subdirectory of a snapshot that contains the database. It is
+// a subdirectory because Pebble must create the directory of a checkpoint itself.
+const SnapshotDB = "db"
+
+// Checkpoint writes a snapshot to dir, with hard links to the tables.
+func (e *Engine) Checkpoint(dir string) error {
+	return e.Use(func(d *Database) error {
+		if err := e.Flush(d); err != nil { // without a WAL, a checkpoint has only flushed data
+			return err
+		}
+		if err := d.DB.Checkpoint(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
+			return fmt.Errorf("kv: write snapshot %s: %w", dir, engineError(e.Path(d.name), err))
+		}
+		return nil
+	})
+}
+
+// Backup writes what d has flushed to the new snapshot dir, verifies it, and returns its state.
+func (e *Engine) Backup(d *Database, dir string) (st *State, err error) {
+	defer func() {
+		if IsDamage(err) {
+			e.Fail(readError(e.Dir, err)) // the backup shares its tables with the store
+		}
+	}()
+	db := e.FS.PathJoin(dir, SnapshotDB)
+	if err := e.FS.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	if err := d.DB.Checkpoint(db); err != nil {
+		return nil, err
+	}
+	files, err := e.FS.List(db)
+	if err != nil {
+		return nil, err
+	}
+	if err := e.verifyTables(db, files, func(int) error { return nil }); err != nil {
+		return nil, err
+	}
+	return e.snapshotState(db)
+}
+
+// snapshotState reads the applied index and the revisions from a Pebble checkpoint,
+// without modifying the checkpoint.
+func (e *Engine) snapshotState(db string) (*State, error) {
+	snapshot, err := pebble.Open(db, e.readOnlyOptions())
+	if err != nil {
+		return nil, readError(db, err)
+	}
+	st, err := ReadState(snapshot, nil)
+	if IsDamage(err) {
+		err = damageIn(db, err)
+	}
+	return st, errors.Join(err, snapshot.Close())
+}
+
+// WithSnapshot opens a new engine on the database of the snapshot in dir, calls use, and closes
+// the engine. It purges nothing. A missing snapshot is an error.
+func (e *Engine) WithSnapshot(dir string, use func(*Database) error) error {
+	e.Dir = dir
+	if _, err := e.FS.Stat(e.Path(SnapshotDB)); err != nil {
+		return fmt.Errorf("kv: no snapshot of a store in %s: %w", dir, err)
+	}
+	e.cache = pebble.NewCache(e.CacheBytes)
+	defer e.cache.Unref()
+	d, err := e.openDatabase(SnapshotDB)
+	if err != nil {
+		return fmt.Errorf("kv: %w", err)
+	}
+	e.setLive(d)
+	return errors.Join(use(d), e.setLive(nil).DB.Close(), e.FS.RemoveAll(e.Path(SnapshotDB, "LOCK")))
+}
+
+// Restore replaces the database by a copy of the snapshot in dir; see kv.Store.Restore. It calls
+// attach before readers can see the new database.
+func (e *Engine) Restore(dir string, through uint64, attach func(*Database) error) error {
+	if err := e.Writable(); err != nil {
+		return err
+	}
+	name, err := nextDBName(e.live.name)
+	if err != nil {
+		return err
+	}
+	var d *Database
+	err = e.Room.Retry(func() (err error) {
+		if d, err = e.createFromSnapshot(name, dir, through); err != nil {
+			err = fmt.Errorf("kv: restore snapshot %s: %w", dir, err)
+			err = errors.Join(err, e.FS.RemoveAll(e.Path(name)))
+			if e.Failure() != nil { // the engine could not sync a file
+				err = withoutErrno(err)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// CURRENT changes only now that the new database is durable, so a crash leaves one whole state.
+	if err := e.writeCurrent(name); err != nil {
+		// It is unknown which of the two databases CURRENT names: keep both, so
+		// that the next Open can find out.
+		e.Fail(errors.Join(fmt.Errorf("switch to database %s: %w", name, err), d.DB.Close()))
+		return e.Failure()
+	}
+	if err := attach(d); err != nil {
+		e.Fail(errors.Join(fmt.Errorf("read database %s: %w", name, err), d.DB.Close()))
+		return e.Failure()
+	}
+	e.startPurge(d)
+	e.removeWhenUnused(e.setLive(d))
+	return nil
+}
+
+// createFromSnapshot durably creates and opens a database with the given name from the
+// snapshot in dir. The snapshot's applied index must be >= through.
+func (e *Engine) createFromSnapshot(name, dir string, through uint64) (*Database, error) {
+	if err := e.FS.MkdirAll(e.Path(name), 0o755); err != nil {
+		return nil, err
+	}
+	empty, err := e.copySnapshot(dir, name)
+	if err != nil {
+		return nil, err
+	}
+	if empty && through > 1 {
+		return nil, fmt.Errorf("an empty snapshot can't be the state at index %d", through)
+	}
+	if err := SyncDir(e.FS, e.Dir); err != nil {
+		return nil, err
+	}
+	d, err := e.openDatabase(name)
+	if err != nil {
+		return nil, err
+	}
+	if err = e.RemoveUnfinished(d); err == nil && empty {
+		err = e.Rewrite(d, *emptyState(through))
+	}
+	if applied := d.State.Load().Applied; err == nil && applied < through {
+		err = fmt.Errorf("it contains the state at index %d, want at least %d: this is a different snapshot", applied, through)
+	}
+	if err != nil {
+		return nil, errors.Join(err, d.DB.Close())
+	}
+	return d, nil
+}
+
+// copySnapshot durably copies the snapshot in dir to the database with the given name.
+// Tables are immutable, so they are hard-linked if possible. empty is true if dir
+// contains no files.
+func (e *Engine) copySnapshot(dir, name string) (empty bool, err error) {
+	disk := e.FS
+	files, err := disk.List(dir)
+	if err != nil {
+		return false, err
+	}
+	if len(files) == 0 {
+		return true, nil
+	}
+	from := disk.PathJoin(dir, SnapshotDB)
+	if files, err = disk.List(from); err != nil {
+		return false, err
+	}
+	slices.Sort(files)
+	for _, f := range files {
+		src, dst := disk.PathJoin(from, f), e.Path(name, f)
+		if ext := path.Ext(f); ext == ".sst" || ext == ".blob" {
+			err = vfs.LinkOrCopy(disk, src, dst)
+		} else {
+			err = vfs.Copy(disk, src, dst)
+		}
+		if err == nil {
+			err = syncAndClose(disk.Open(dst))
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	return false, SyncDir(disk, e.Path(name))
+}
+
+// removeWhenUnused closes and deletes a replaced database once it has no readers.
+// If this fails, the next Open deletes it.
+func (e *Engine) removeWhenUnused(d *Database) {
+	e.retired.Go(func() {
+		d.readers.Wait()
+		d.purger.stop()
+		err := d.DB.Close()
+		if err == nil {
+			err = e.FS.RemoveAll(e.Path(d.name))
+		}
+		if err != nil {
+			e.Logger.Warn("kv: can't delete the replaced database", "dir", e.Path(d.name), "err", err)
+		}
+	})
+}
