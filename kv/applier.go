@@ -13,6 +13,8 @@ import (
 
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/query"
+	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -24,11 +26,11 @@ import (
 // [ErrLeaseTerm] refuses the command, on all members alike (see refuses). Any other
 // error stops this member.
 type applier struct {
-	view                    // reads everything, including uncommitted changes
+	query.View              // reads everything, including uncommitted changes
 	disk        mvcc.Reader // reads only flushed tables
-	pending     pending
+	pending     query.Pending
 	unversioned unversioned
-	recent      recent
+	recent      recent.Cache
 	prefetched  prefetched
 	cached      *cachedState
 	hub         *watch.Hub
@@ -54,9 +56,8 @@ type applier struct {
 // and roles into memory. Nothing may have been applied to d since it was opened.
 func (a *applier) attach(d *engine.Database) error {
 	a.database = d
-	a.view = view{Reader: mvcc.Reader{DB: d.DB}, uncommitted: &a.pending, memory: unlimited()}
 	a.disk = mvcc.Reader{DB: d.DB, OnDisk: true}
-	a.recent = newRecent(d.State.Load().Applied)
+	a.recent = recent.New(d.State.Load().Applied)
 	migration, err := engine.ReadMigration(d.DB)
 	if err = errors.Join(err, a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d)); err != nil {
 		return err
@@ -67,7 +68,7 @@ func (a *applier) attach(d *engine.Database) error {
 	// A migration stores versions above the current revision.
 	newest := max(st.Current, migration.Last.Revision)
 	d.Summary = mvcc.NewSummary(newest, cmp.Or(a.summaryLimits, mvcc.DefaultSummaryLimits()))
-	a.Summary = d.Summary
+	a.View = query.WithPending(d, &a.pending)
 	return nil
 }
 
@@ -97,14 +98,14 @@ func (a *applier) apply(through uint64, entries []statemachine.Entry) (results [
 			results[i] = reply
 		}
 	}
-	return results, a.commit(&engine.State{Applied: through, Current: a.baseRevision, Compacted: a.compacted})
+	return results, a.commit(&engine.State{Applied: through, Current: a.baseRevision, Compacted: a.Compacted})
 }
 
 // start prepares for the commands of one Apply call.
 func (a *applier) start() error {
 	st := a.database.State.Load()
-	a.rev, a.baseRevision, a.compacted = st.Current, st.Current, st.Compacted
-	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.added = 0, 0, 0, 0
+	a.Rev, a.baseRevision, a.Compacted = st.Current, st.Current, st.Compacted
+	a.firstChange, a.partialBatches, a.detachedKeys, a.recent.Added = 0, 0, 0, 0
 	a.spansCalls = false
 	a.Indexed = a.database.Index.Complete()
 	a.disk.Indexed = a.Indexed
@@ -115,15 +116,14 @@ func (a *applier) start() error {
 	if err != nil {
 		return err
 	}
-	a.recent.flushed(durable, st.Applied)
+	a.recent.Flushed(durable, st.Applied)
 	return nil
 }
 
 // finish ends an Apply call. It closes the iterators and drops all references to the
 // commands' bytes, which the caller of Apply may then reuse.
 func (a *applier) finish() error {
-	a.pending.reset()
-	a.keys = keyCursor{}
+	a.pending.Reset()
 	a.prefetched.reset()
 	a.unversioned.reset()
 	a.cached.leases.changedKeys = nil
@@ -132,17 +132,17 @@ func (a *applier) finish() error {
 
 // run executes one command. An error is fatal for this member.
 func (a *applier) run(e statemachine.Entry) (Reply, error) {
-	a.wanted, a.firstChange, a.changeCount = e.Wanted, len(a.pending.changes), 0
+	a.wanted, a.firstChange, a.changeCount = e.Wanted, len(a.pending.Changes), 0
 	resp, err := a.execute(e)
 	if err != nil {
 		if !refuses(err) {
 			return Reply{}, err
 		}
-		if a.changeCount > len(a.pending.changes)-a.firstChange {
+		if a.changeCount > len(a.pending.Changes)-a.firstChange {
 			return Reply{}, fmt.Errorf("log entry %d was refused after a part of its changes was written: %w", e.Index, err)
 		}
 		a.changeCount = 0
-		a.pending.rollback(a.firstChange)
+		a.pending.Rollback(a.firstChange)
 		a.unversioned.rollback()
 		resp = nil
 	}
@@ -150,7 +150,7 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 	if a.changeCount > 0 {
 		a.baseRevision++
 	}
-	a.rev = a.baseRevision
+	a.Rev = a.baseRevision
 	return Reply{Response: resp, Err: err}, a.writeIfFull()
 }
 
@@ -207,13 +207,13 @@ func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revisi
 // latest returns the newest version of key, and whether the key exists. If whole is
 // false, the caller may use only the Meta field of the result.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
-	if whole || a.recent.overflowed { // a partial batch did not fit into recent
-		return a.get(key, math.MaxInt64, mvcc.Detail(whole))
+	if whole || a.recent.Overflowed { // a partial batch did not fit into recent
+		return a.Lookup(key, math.MaxInt64, mvcc.Detail(whole))
 	}
-	if c := a.pending.versionAt(key, math.MaxInt64); c != nil {
+	if c := a.pending.VersionAt(key, math.MaxInt64); c != nil {
 		return *c, !c.Deleted(), nil
 	}
-	if m, ok := a.recent.get(key); ok {
+	if m, ok := a.recent.Get(key); ok {
 		return mvcc.Change{Meta: m}, m.Version > 0, nil
 	}
 	if m, ok := a.prefetched.get(key); ok {
@@ -228,8 +228,8 @@ func (a *applier) write(key, value []byte, m mvcc.Meta) error {
 	if int64(a.changeCount) >= math.MaxUint32 {
 		return fmt.Errorf("revision %d: the command makes more than %d changes", a.baseRevision+1, uint32(math.MaxUint32))
 	}
-	a.rev = a.baseRevision + 1
-	a.pending.add(mvcc.Change{Key: key, Value: value, Revision: mvcc.Revision{Main: a.rev, Sub: uint32(a.changeCount)}, Meta: m})
+	a.Rev = a.baseRevision + 1
+	a.pending.Add(mvcc.Change{Key: key, Value: value, Revision: mvcc.Revision{Main: a.Rev, Sub: uint32(a.changeCount)}, Meta: m})
 	a.changeCount++
 	return nil
 }
@@ -238,12 +238,12 @@ func (a *applier) write(key, value []byte, m mvcc.Meta) error {
 // later, in the background.
 func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	switch rev := r.GetRevision(); {
-	case rev <= a.compacted:
+	case rev <= a.Compacted:
 		return nil, ErrCompacted
 	case rev > a.baseRevision:
 		return nil, ErrFutureRev
 	default:
-		a.compacted = rev
+		a.Compacted = rev
 	}
 	return &pb.CompactionResponse{Header: a.header()}, nil
 }

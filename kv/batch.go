@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // A small command can change every key of the store. Such changes are not kept in
@@ -54,9 +55,9 @@ func defaultBatchLimits() batchLimits {
 // Bytes of the commands themselves are not counted: the log bounds their size.
 func (a *applier) batchRoom() int {
 	if a.partialBatches > 0 {
-		return a.limits.laterBatches - a.pending.extraBytes
+		return a.limits.laterBatches - a.pending.ExtraBytes
 	}
-	return a.limits.firstBatch - a.pending.extraBytes
+	return a.limits.firstBatch - a.pending.ExtraBytes
 }
 
 // writeIfFull writes the pending changes to Pebble if they have reached the size limit of
@@ -71,7 +72,7 @@ func (a *applier) writeIfFull() error {
 // writePartialBatch writes the pending changes to Pebble before the Apply call is
 // complete. Readers don't see them until commit.
 func (a *applier) writePartialBatch() error {
-	if len(a.pending.changes) == 0 {
+	if len(a.pending.Changes) == 0 {
 		return nil
 	}
 	st := *a.database.State.Load()
@@ -81,7 +82,7 @@ func (a *applier) writePartialBatch() error {
 		return fmt.Errorf("write a part of revision %d: %w", a.baseRevision+1, err)
 	}
 	a.partialBatches++
-	a.pending.reset()
+	a.pending.Reset()
 	a.firstChange = 0
 	if step := a.limits.afterBatch; step != nil {
 		if err := step(size); err != nil {
@@ -102,7 +103,7 @@ func (a *applier) commit(st *engine.State) error {
 	a.database.Publish(st)
 	a.cached.leases.publish()
 	// Watches are told last, so that a client that gets an event can read its revision.
-	a.hub.Publish(a.pending.changes, a.partialBatches == 0 && !a.spansCalls, st.Current)
+	a.hub.Publish(a.pending.Changes, a.partialBatches == 0 && !a.spansCalls, st.Current)
 	return nil
 }
 
@@ -110,8 +111,8 @@ func (a *applier) commit(st *engine.State) error {
 // its size. Only the last batch of an Apply call includes the unversioned records, such
 // as leases and alarms.
 func (a *applier) writeBatch(st *engine.State) (size int, err error) {
-	changes := a.pending.changes
-	if len(changes) > maxKeptChanges { // too large for a pooled batch: allocate all memory at once
+	changes := a.pending.Changes
+	if len(changes) > query.MaxKeptChanges { // too large for a pooled batch: allocate all memory at once
 		size = 1 << 10
 		for i := range changes {
 			size += mvcc.BatchBytes(changes[i].Key, changes[i].Value)
@@ -143,13 +144,13 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	if a.onCommit != nil {
 		a.onCommit(time.Since(started))
 	}
-	if a.pending.imported && len(changes) > 0 {
+	if a.pending.Imported && len(changes) > 0 {
 		d.Summary.Reset(changes[len(changes)-1].Main)
 	} else {
 		d.Summary.Apply(changes)
 	}
 	d.Unflushed.Add(int64(b.Len()))
 	a.cached.written.Add(int64(b.Len()))
-	a.recent.add(changes)
+	a.recent.Add(changes)
 	return b.Len(), nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/backup"
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/query"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -22,7 +23,7 @@ import (
 // change more keys than recent caches.
 func (s *Store) randomBatchLimits(rnd *rand.Rand) {
 	a := &s.applier
-	a.recent.limit = rnd.IntN(20)
+	a.recent.Limit = rnd.IntN(20)
 	a.limits = defaultBatchLimits()
 	if rnd.IntN(3) > 0 {
 		a.limits.firstBatch, a.limits.laterBatches = rnd.IntN(200), rnd.IntN(200)
@@ -153,7 +154,7 @@ var large = []struct {
 // usePartialBatches sets limits at which a change of 300 keys needs about thirty
 // partial batches.
 func (d *driver) usePartialBatches(step func(bytes int) error) {
-	d.applier.recent.limit = 50
+	d.applier.recent.Limit = 50
 	d.applier.limits = batchLimits{firstBatch: 1000, laterBatches: 500, detachedKeys: 20, previousBytes: 1 << 20, uncheckedKeys: 32, afterBatch: step}
 }
 
@@ -376,7 +377,7 @@ func TestPreviousTooLarge(t *testing.T) {
 	defer d.Close()
 	before := describe(t, d.Store)
 	d.usePartialBatches(nil)
-	d.applier.limits.previousBytes = 100 * (5 + 20 + keyOverhead)
+	d.applier.limits.previousBytes = 100 * (5 + 20 + query.KeyOverhead)
 	del := func(end string, prev bool) *pb.DeleteRangeRequest {
 		return &pb.DeleteRangeRequest{Key: []byte("k/"), RangeEnd: []byte(end), PrevKv: prev}
 	}

@@ -38,7 +38,7 @@ func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse
 		if err != nil {
 			return nil, err
 		}
-		a.pending.changes = slices.Grow(a.pending.changes, len(keys))
+		a.pending.Changes = slices.Grow(a.pending.Changes, len(keys))
 		for _, k := range keys {
 			a.detach(&leases, k.key, k.lease)
 			if err := a.write(k.key, nil, mvcc.Meta{}); err != nil {
@@ -55,7 +55,7 @@ func (a *applier) deleteRange(r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse
 		rest.From = next
 	}
 	a.detachRanges(leases)
-	resp.Header.Revision = a.rev
+	resp.Header.Revision = a.Rev
 	return resp, nil
 }
 
@@ -71,8 +71,8 @@ type leasedKey struct {
 // collected first because deleting them during the scan would invalidate the scan.
 func (a *applier) keysToDelete(s keyrange.Span, previous *[]*mvccpb.KeyValue) (keys []leasedKey, next []byte, err error) {
 	room := a.batchRoom()
-	err = a.scan(context.Background(), s, a.rev, previous != nil, func(c *mvcc.Change) (bool, error) {
-		keys = append(keys, leasedKey{a.pending.arena.clone(c.Key), c.Lease})
+	err = a.Each(context.Background(), s, a.Rev, previous != nil, func(c *mvcc.Change) (bool, error) {
+		keys = append(keys, leasedKey{a.pending.Arena.Clone(c.Key), c.Lease})
 		if previous != nil {
 			*previous = append(*previous, c.KeyValue())
 		}

@@ -93,10 +93,10 @@ func (a *applier) importChanges(changes []etcdsnap.Change) error {
 		if exists && c.Version == 1 { // the other store has compacted the delete in between
 			a.writer.MissedDelete = true
 		}
-		a.pending.imported = true
+		a.pending.Imported = true
 		a.moveAttachment(c.Key, previous.Lease, c.Lease)
 		// The size of the changes is bounded, so they don't count towards a partial batch.
-		a.pending.changes = append(a.pending.changes, mvcc.Change{
+		a.pending.Changes = append(a.pending.Changes, mvcc.Change{
 			Key: c.Key, Value: c.Value, Revision: mvcc.Revision{Main: c.ModRevision, Sub: c.Sub},
 			Meta: mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease},
 		})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // MaxLeaseTTL is the maximum time to live of a lease in seconds, as in etcd.
@@ -95,7 +96,7 @@ func (s *Store) FollowLeases(f LeaseFollower) {
 
 // LeaseKeys returns the keys that are attached to a lease, sorted.
 func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
-	err = s.read(func(v *view) error {
+	err = s.read(func(v *query.View) error {
 		lower, upper := mvcc.AttachmentBounds(id)
 		return engine.Scan(v.DB, lower, upper, func(key, _ []byte) error {
 			user, err := mvcc.AttachedKey(key)

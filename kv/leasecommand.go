@@ -43,7 +43,7 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	leases := detachedLeases{}
 	err := a.attached(id, func(key []byte) error {
 		a.detach(&leases, key, id)
-		if err := a.write(a.pending.arena.clone(key), nil, mvcc.Meta{}); err != nil {
+		if err := a.write(a.pending.Arena.Clone(key), nil, mvcc.Meta{}); err != nil {
 			return err
 		}
 		return a.writeIfFull()
@@ -53,7 +53,7 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	}
 	a.detachRanges(leases)
 	a.removeLease(id)
-	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.rev}}, nil
+	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.Rev}}, nil
 }
 
 // removeLease deletes a lease, but not its keys.
@@ -155,7 +155,8 @@ func (a *applier) moveAttachment(key []byte, from, to int64) {
 
 // setAttachment attaches a key to a lease, or detaches it if value is nil.
 func (a *applier) setAttachment(lease int64, key, value []byte) {
-	k := unsafeString(mvcc.AppendAttachment(nil, lease, key))
+	var buf [128]byte
+	k := string(mvcc.AppendAttachment(buf[:0], lease, key))
 	a.cached.leases.addChangedKey(lease, k)
 	a.unversioned.set(k, value)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // During a migration, the store copies the history of an etcd and refuses the writes of
@@ -39,10 +40,10 @@ func (s *Store) Migration() *migrationstate.Record { return s.engine.State().Mig
 // migration has not made visible yet. Each Change has only Key, ModRevision and Sub set.
 // The method is for package server.
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
-	return s.read(func(v *view) error {
+	return s.read(func(v *query.View) error {
 		var batch []etcdsnap.Change
 		v.Summary = nil // it may not have the newest versions yet
-		err := v.scan(context.Background(), keyrange.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
+		err := v.Each(context.Background(), keyrange.Span{}, math.MaxInt64, mvcc.KeysOnly, func(c *mvcc.Change) (_ bool, err error) {
 			batch = append(batch, etcdsnap.Change{KeyValue: &mvccpb.KeyValue{Key: bytes.Clone(c.Key), ModRevision: c.Main}, Sub: c.Sub})
 			if len(batch) == 1000 {
 				batch, err = nil, visit(batch)
@@ -142,7 +143,7 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 	}
 	a.baseRevision, r.Copied = revision, r.Copied || step.Revision != 0
 	if step.Compacted > 0 {
-		a.compacted = max(a.compacted, min(step.Compacted, revision))
+		a.Compacted = max(a.Compacted, min(step.Compacted, revision))
 	}
 	a.importLeases(step.Leases)
 	for _, id := range step.Revoked {

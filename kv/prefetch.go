@@ -26,7 +26,7 @@ func (a *applier) prefetch(entries []statemachine.Entry) error {
 	for _, e := range entries {
 		if _, b, _ := splitCaller(e.Command); len(b) > 0 && b[0] == opPut {
 			put, ok := decodePlainPut(b[1:])
-			if _, cached := a.recent.get(put.key); ok && !cached {
+			if _, cached := a.recent.Get(put.key); ok && !cached {
 				p.keys = append(p.keys, put.key)
 			}
 		}

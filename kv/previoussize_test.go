@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/query"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -17,7 +18,7 @@ import (
 // refuse the same transactions, whether or not they reply, and regardless of how
 // the keys were written.
 func TestPreviousValuesOfManyKeys(t *testing.T) {
-	const size = 5 + 20 + keyOverhead
+	const size = 5 + 20 + query.KeyOverhead
 	singles := func(n int) (ops []*pb.RequestOp) {
 		for i := range n {
 			op := putOp(fmt.Sprintf("k/0%02d", i), "new")
@@ -98,12 +99,12 @@ func TestReplyTooLarge(t *testing.T) {
 		{&pb.RangeRequest{Limit: 10, SortOrder: pb.RangeRequest_DESCEND}, 0, false},
 		{&pb.RangeRequest{MinModRevision: 97}, 5 * 100, false},
 	} {
-		must(t, d.read(func(v *view) error {
-			if v.replyBytesLeft != maxReplyBytes {
-				t.Errorf("a reader starts with %d bytes left, want %d", v.replyBytesLeft, maxReplyBytes)
+		must(t, d.read(func(v *query.View) error {
+			if v.ReplyBytesLeft != query.MaxReplyBytes {
+				t.Errorf("a reader starts with %d bytes left, want %d", v.ReplyBytesLeft, query.MaxReplyBytes)
 			}
-			v.replyBytesLeft = tt.left
-			if _, err := v.rangeKeys(t.Context(), span(tt.r)); errors.Is(err, ErrAnswerTooLarge) != tt.refused {
+			v.ReplyBytesLeft = tt.left
+			if _, err := v.Range(t.Context(), span(tt.r)); errors.Is(err, ErrAnswerTooLarge) != tt.refused {
 				t.Errorf("%v with %d bytes left: %v", tt.r, tt.left, err)
 			}
 			return nil
@@ -114,9 +115,9 @@ func TestReplyTooLarge(t *testing.T) {
 		{Request: &pb.RequestOp_RequestRange{RequestRange: span(&pb.RangeRequest{})}},
 	}}
 	for left, refused := range map[int64]bool{200 * 100: false, 200*100 - 1: true} {
-		must(t, d.read(func(v *view) error {
-			v.replyBytesLeft = left
-			if _, err := v.readTxn(t.Context(), two); errors.Is(err, ErrAnswerTooLarge) != refused {
+		must(t, d.read(func(v *query.View) error {
+			v.ReplyBytesLeft = left
+			if _, err := readTxn(t.Context(), v, two); errors.Is(err, ErrAnswerTooLarge) != refused {
 				t.Errorf("two ranges with %d bytes left: %v", left, err)
 			}
 			return nil

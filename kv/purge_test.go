@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // store returns a store whose purger writes small batches, each only after
@@ -225,7 +226,7 @@ func TestPurgeWaitsForReaders(t *testing.T) {
 	d := newDriver(t)
 	d.put("a", "1")
 	var early int64
-	must(t, d.read(func(v *view) error {
+	must(t, d.read(func(v *query.View) error {
 		d.put("a", "2")
 		d.do(&pb.CompactionRequest{Revision: 3})
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
@@ -233,11 +234,11 @@ func TestPurgeWaitsForReaders(t *testing.T) {
 		if err := d.Purged(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the purge did not wait for a reader: %v", err)
 		}
-		it, ok, err := v.get([]byte("a"), v.rev, mvcc.WithValues)
+		it, ok, err := v.Lookup([]byte("a"), v.Rev, mvcc.WithValues)
 		if early = it.Main; !ok || err != nil {
 			t.Errorf("the reader found nothing: %v", err)
 		}
-		v.handle.DoneOpening()
+		v.Handle.DoneOpening()
 		return d.Purged(context.Background())
 	}))
 	if got := fmt.Sprint(versions(t, d.Store)); early != 2 || got != `["a"@3]` {

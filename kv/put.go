@@ -33,8 +33,8 @@ func (a *applier) put(p put) (resp *pb.PutResponse, err error) {
 	}
 	value, lease := p.value, p.lease
 	if p.ignoreValue {
-		value = a.pending.arena.clone(prev.Value)
-		a.pending.extraBytes += len(value)
+		value = a.pending.Arena.Clone(prev.Value)
+		a.pending.ExtraBytes += len(value)
 	}
 	if p.ignoreLease {
 		lease = prev.Lease

@@ -1,15 +1,11 @@
 package kv
 
 import (
-	"cmp"
-	"context"
 	"fmt"
-	"math"
 	"sync/atomic"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/recent"
 	"github.com/musterhq/muster/kv/internal/watch"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -97,70 +93,20 @@ func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemach
 	return results, nil
 }
 
-// Range executes a range request as of one revision, concurrently with Apply. The
-// request must have passed [Check]. The errors are [ErrFutureRev], [ErrCompacted],
-// [ErrClosed], and those of ctx and of the disk.
-func (s *Store) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return s.RangeWithin(ctx, r, math.MaxInt64)
-}
-
-// RangeWithin is like [Store.Range], but allocates at most about maxBytes. If the request
-// needs more, it returns a [*SizeError].
-func (s *Store) RangeWithin(ctx context.Context, r *pb.RangeRequest, maxBytes int64) (*pb.RangeResponse, error) {
-	var resp *pb.RangeResponse
-	err := s.read(func(v *view) (err error) {
-		v.memory.limit = maxBytes
-		resp, err = v.rangeKeys(ctx, r)
-		if err == nil && v.memory.exceeded() {
-			resp = nil
-			return v.memory.err() // not counted, because the caller repeats the request
-		}
-		s.counters.ranges.Add(1)
-		return err
-	})
-	return resp, err
-}
-
-// ReadTxn executes a transaction without puts and deletes as of one revision,
-// concurrently with Apply. The errors are those of Range.
-func (s *Store) ReadTxn(ctx context.Context, t *pb.TxnRequest) (*pb.TxnResponse, error) {
-	return s.ReadTxnWithin(ctx, t, math.MaxInt64)
-}
-
-// ReadTxnWithin is like [Store.ReadTxn], but allocates at most about maxBytes. If the
-// request needs more, it returns a [*SizeError].
-func (s *Store) ReadTxnWithin(ctx context.Context, t *pb.TxnRequest, maxBytes int64) (*pb.TxnResponse, error) {
-	var resp *pb.TxnResponse
-	err := s.read(func(v *view) error {
-		v.memory.limit = maxBytes
-		b, err := v.chooseBranch(t)
-		if err != nil {
-			return err
-		}
-		resp, err = v.readTxn(ctx, b)
-		if err = cmp.Or(err, v.memory.err()); err != nil {
-			return err
-		}
-		resp.Header.Revision = v.rev
-		s.counters.addTxn(b)
-		s.counters.ranges.Add(uint64(len(b.operations())))
+// resetRecent flushes the database and empties the cache of recently written keys, if the
+// last Apply call had too many changes for that cache.
+func (s *Store) resetRecent() error {
+	a := &s.applier
+	if !a.recent.Overflowed {
 		return nil
-	})
-	if err != nil {
-		return nil, err
 	}
-	return resp, nil
-}
-
-// read calls f with a view of the current revision.
-func (s *Store) read(f func(*view) error) (err error) {
-	h, err := s.engine.Acquire()
-	if err != nil {
+	if err := s.engine.Flush(a.database); err != nil {
 		return err
 	}
-	v := readView(h)
-	defer func() { err = cmp.Or(err, v.release()) }()
-	return f(v)
+	most := a.recent.Limit
+	a.recent = recent.New(a.database.State.Load().Applied)
+	a.recent.Limit = most
+	return nil
 }
 
 // Revision returns the current revision, which is 1 before the first write, and the

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
+	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // branch holds the operations of a transaction that its compares have chosen, and
@@ -22,10 +23,10 @@ type branch struct {
 	nested    []branch // one for each nested transaction in ops, in the same order
 }
 
-func (v *view) chooseBranch(t *pb.TxnRequest) (branch, error) {
+func chooseBranch(v *query.View, t *pb.TxnRequest) (branch, error) {
 	b := branch{succeeded: true, ops: t.GetSuccess()}
 	for _, c := range t.GetCompare() {
-		holds, err := v.compare(c)
+		holds, err := compare(v, c)
 		if err != nil {
 			return branch{}, err
 		}
@@ -36,7 +37,7 @@ func (v *view) chooseBranch(t *pb.TxnRequest) (branch, error) {
 	}
 	for _, op := range b.ops {
 		if t := op.GetRequestTxn(); t != nil {
-			n, err := v.chooseBranch(t)
+			n, err := chooseBranch(v, t)
 			if err != nil {
 				return branch{}, err
 			}
@@ -49,10 +50,10 @@ func (v *view) chooseBranch(t *pb.TxnRequest) (branch, error) {
 // compare reports whether every key in the span of c satisfies c. An empty range is
 // treated like a key whose revisions, version and lease are all 0; as in etcd, comparing
 // the value of a missing key is always false.
-func (v *view) compare(c *pb.Compare) (holds bool, err error) {
+func compare(v *query.View, c *pb.Compare) (holds bool, err error) {
 	found := false
 	span, detail := keyrange.Of(c.GetKey(), c.GetRangeEnd()), mvcc.Detail(c.GetTarget() == pb.Compare_VALUE)
-	err = v.scan(context.Background(), span, v.rev, detail, func(it *mvcc.Change) (bool, error) {
+	err = v.Each(context.Background(), span, v.Rev, detail, func(it *mvcc.Change) (bool, error) {
 		found, holds = true, satisfies(it, c)
 		return holds, nil
 	})
@@ -140,7 +141,7 @@ func (b branch) respond(execute func(*pb.RequestOp, *pb.ResponseOp) error) (*pb.
 // branch, then executes the operations of that branch in order. All changes have
 // the same main revision.
 func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
-	b, err := a.chooseBranch(t)
+	b, err := chooseBranch(&a.View, t)
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +163,7 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp.Header.Revision = a.rev
+	resp.Header.Revision = a.Rev
 	return resp, nil
 }
 
@@ -172,7 +173,7 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 func (a *applier) checkOperations(ops []*pb.RequestOp) error {
 	for _, op := range ops {
 		if r := op.GetRequestRange(); r != nil {
-			if err := a.checkRevision(r); err != nil {
+			if err := a.CheckRevision(r); err != nil {
 				return err
 			}
 		}
@@ -246,8 +247,8 @@ func (a *applier) checkPreviousSize(ops []*pb.RequestOp) error {
 	}
 	left := a.limits.previousBytes
 	for _, s := range ranges {
-		err := a.scan(context.Background(), s, a.rev, mvcc.KeysOnly, func(c *mvcc.Change) (bool, error) {
-			if left -= int64(len(c.Key)+c.ValueLen()) + keyOverhead; left < 0 {
+		err := a.Each(context.Background(), s, a.Rev, mvcc.KeysOnly, func(c *mvcc.Change) (bool, error) {
+			if left -= int64(len(c.Key)+c.ValueLen()) + query.KeyOverhead; left < 0 {
 				return false, ErrPreviousTooLarge
 			}
 			return true, nil
@@ -266,7 +267,7 @@ func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error
 	case *pb.RequestOp_RequestRange:
 		a.counters.ranges.Add(1)
 		if a.wanted {
-			err = a.runRange(context.Background(), o.RequestRange, resp)
+			err = runRange(context.Background(), &a.View, o.RequestRange, resp)
 		}
 	case *pb.RequestOp_RequestPut:
 		r := &pb.ResponseOp_ResponsePut{}
@@ -284,22 +285,22 @@ func (a *applier) runOperation(op *pb.RequestOp, resp *pb.ResponseOp) (err error
 }
 
 // readTxn executes a branch that contains only ranges.
-func (v *view) readTxn(ctx context.Context, b branch) (*pb.TxnResponse, error) {
+func readTxn(ctx context.Context, v *query.View, b branch) (*pb.TxnResponse, error) {
 	return b.respond(func(op *pb.RequestOp, resp *pb.ResponseOp) error {
 		r := op.GetRequestRange()
 		if r == nil {
 			return fmt.Errorf("kv: %T in a read-only transaction", op.GetRequest())
 		}
-		if err := v.checkRevision(r); err != nil {
+		if err := v.CheckRevision(r); err != nil {
 			return err
 		}
-		return v.runRange(ctx, r, resp)
+		return runRange(ctx, v, r, resp)
 	})
 }
 
-func (v *view) runRange(ctx context.Context, r *pb.RangeRequest, resp *pb.ResponseOp) (err error) {
+func runRange(ctx context.Context, v *query.View, r *pb.RangeRequest, resp *pb.ResponseOp) (err error) {
 	out := &pb.ResponseOp_ResponseRange{}
-	out.ResponseRange, err = v.rangeKeys(ctx, r)
+	out.ResponseRange, err = v.Range(ctx, r)
 	resp.Response = out
 	return err
 }

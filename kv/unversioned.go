@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/query"
 )
 
 // unversioned holds changes of records that have no revisions: alarms, leases, the
@@ -85,7 +86,7 @@ func (u *unversioned) accept() {
 }
 
 func (u *unversioned) reset() {
-	if len(u.values) > maxKeptChanges {
+	if len(u.values) > query.MaxKeptChanges {
 		*u = unversioned{}
 		return
 	}

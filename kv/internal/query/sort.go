@@ -1,4 +1,4 @@
-package kv
+package query
 
 import (
 	"bytes"
@@ -57,13 +57,13 @@ type rankedKey struct {
 
 // collectTop is like collect, for a request for which selectsByRank is true. It first chooses the
 // keys by their position in the range, and then reads only those.
-func (v *view) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
+func (v *View) collectTop(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	if r.GetSortTarget() == pb.RangeRequest_KEY && !filters(r) {
 		return v.collectLast(ctx, s, rev, c)
 	}
 	top, count, err := v.rank(ctx, s, rev, c)
-	if err != nil || v.memory.exceeded() {
+	if err != nil || v.Memory.Exceeded() {
 		return 0, false, err
 	}
 	// A heap would need less memory. But which of several equal keys comes first depends on all
@@ -98,9 +98,9 @@ var errKeyVanished = errors.New("damaged store: two scans of one revision found 
 
 // rank returns the keys of s that pass the filters, and the number of all keys. If the request
 // runs out of memory, rank also counts the most that the response may need.
-func (v *view) rank(ctx context.Context, s keyrange.Span, rev int64, c *collector) (keys []rankedKey, count int64, err error) {
+func (v *View) rank(ctx context.Context, s keyrange.Span, rev int64, c *collector) (keys []rankedKey, count int64, err error) {
 	var passed, total, largest int64
-	err = v.scan(ctx, s, rev, mvcc.KeysOnly, func(found *mvcc.Change) (bool, error) {
+	err = v.Each(ctx, s, rev, mvcc.KeysOnly, func(found *mvcc.Change) (bool, error) {
 		k := rankedKey{rank: count, position: count}
 		if count++; !passes(c.req, found) {
 			return true, nil
@@ -116,20 +116,20 @@ func (v *view) rank(ctx context.Context, s keyrange.Span, rev int64, c *collecto
 		}
 		size := int64(c.size(found))
 		passed, total, largest = passed+1, total+size, max(largest, size)
-		if v.memory.take(int(unsafe.Sizeof(k))) {
+		if v.Memory.take(int(unsafe.Sizeof(k))) {
 			keys = append(keys, k)
 		}
 		return true, nil
 	})
-	if v.memory.exceeded() {
-		v.memory.needed += min(total, largest*min(passed, c.req.GetLimit()))
+	if v.Memory.Exceeded() {
+		v.Memory.Needed += min(total, largest*min(passed, c.req.GetLimit()))
 	}
 	return keys, count, err
 }
 
 // collectLast is like collect, for a request without filters for the last keys of s, in
 // descending order.
-func (v *view) collectLast(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
+func (v *View) collectLast(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	if count, err = v.count(ctx, s, rev); err != nil {
 		return 0, false, err
 	}

@@ -1,4 +1,4 @@
-package kv
+package query
 
 import (
 	"context"
@@ -7,50 +7,57 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// checkRevision validates the revision of a range inside a transaction, before any
+// ErrTooLarge is documented as kv.ErrAnswerTooLarge.
+var ErrTooLarge = status.Error(codes.ResourceExhausted, "muster: the requested keys and values exceed 2 GiB, "+
+	"which is too much for one response: set a limit, split the range, or use RangeStream")
+
+// CheckRevision validates the revision of a range inside a transaction, before any
 // operation is executed. As in etcd, a negative revision is treated as a past revision
 // here, although outside a transaction it means the current revision.
-func (v *view) checkRevision(r *pb.RangeRequest) error {
+func (v *View) CheckRevision(r *pb.RangeRequest) error {
 	switch rev := r.GetRevision(); {
 	case rev == 0:
 		return nil
-	case rev > v.rev:
-		return ErrFutureRev
-	case rev < v.compacted:
-		return ErrCompacted
+	case rev > v.Rev:
+		return rpctypes.ErrGRPCFutureRev
+	case rev < v.Compacted:
+		return rpctypes.ErrGRPCCompacted
 	}
 	return nil
 }
 
-// readRevision returns the revision at which to read: rev, or the current revision if rev
+// ReadRevision returns the revision at which to read: rev, or the current revision if rev
 // is not positive. It returns an error if that revision is in the future or compacted.
-func readRevision(rev, current, compacted int64) (int64, error) {
+func (v *View) ReadRevision(rev int64) (int64, error) {
 	if rev <= 0 {
-		rev = current
+		rev = v.Rev
 	}
 	switch {
-	case rev > current:
-		return 0, ErrFutureRev
-	case rev < compacted:
-		return 0, ErrCompacted
+	case rev > v.Rev:
+		return 0, rpctypes.ErrGRPCFutureRev
+	case rev < v.Compacted:
+		return 0, rpctypes.ErrGRPCCompacted
 	}
 	return rev, nil
 }
 
-// rangeKeys executes a range request like etcd 3.7, including these details:
+// Range executes a range request like etcd 3.7, including these details:
 //
 //   - Count is the number of keys in the span, regardless of limit and filters.
 //   - With a sort target but no sort order, the limit is applied before sorting. With
 //     a sort order it is applied after sorting.
 //   - keys_only omits the leases together with the values, unless the request sorts
 //     by value.
-func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	rev, err := readRevision(r.GetRevision(), v.rev, v.compacted)
+func (v *View) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	rev, err := v.ReadRevision(r.GetRevision())
 	if err != nil {
 		return nil, err
 	}
@@ -59,8 +66,8 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 		header pb.ResponseHeader
 	}{}
 	resp := &reply.RangeResponse
-	resp.Header, reply.header.Revision = &reply.header, v.rev
-	c := collector{req: r, budget: v.replyBudget(r), memory: &v.memory}
+	resp.Header, reply.header.Revision = &reply.header, v.Rev
+	c := collector{req: r, budget: v.replyBudget(r), memory: &v.Memory}
 	span := keyrange.Of(r.GetKey(), r.GetRangeEnd())
 	switch {
 	case r.GetCountOnly():
@@ -84,13 +91,13 @@ func (v *view) rangeKeys(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 
 // collect reads keys in their order into c, then sorts them and applies the limit. It returns the
 // fields count and more of the response.
-func (v *view) collect(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
+func (v *View) collect(ctx context.Context, s keyrange.Span, rev int64, c *collector) (count int64, more bool, err error) {
 	r := c.req
 	most := fetchLimit(r)
 	// Skipped keys and the key after the last one should not cost their values. But reading all
 	// values in one scan is faster than looking each one up.
 	detail := mvcc.Detail(needsValues(r) && (s.Single || !filters(r) && (most == 0 || most > fewKeys)))
-	if v.memory.exceeded() {
+	if v.Memory.Exceeded() {
 		detail = mvcc.KeysOnly
 	}
 	var taken, beforeLast int64
@@ -103,23 +110,23 @@ func (v *view) collect(ctx context.Context, s keyrange.Span, rev int64, c *colle
 			return false, nil
 		}
 		taken, beforeLast = taken+1, count-1
-		if err := c.add(v, found); err != nil || !v.memory.exceeded() || detail == mvcc.KeysOnly || s.Single {
+		if err := c.add(v, found); err != nil || !v.Memory.Exceeded() || detail == mvcc.KeysOnly || s.Single {
 			return true, err
 		}
 		resume = keyrange.After(found.Key)
 		return false, nil
 	}
-	err = v.scan(ctx, s, rev, detail, visit)
+	err = v.Each(ctx, s, rev, detail, visit)
 	if resume != nil { // the rest is only measured, which needs no values
 		detail = mvcc.KeysOnly
-		err = v.scan(ctx, keyrange.Span{From: resume, To: s.To}, rev, detail, visit)
+		err = v.Each(ctx, keyrange.Span{From: resume, To: s.To}, rev, detail, visit)
 	}
 	switch {
-	case err != nil || v.memory.exceeded():
+	case err != nil || v.Memory.Exceeded():
 		return 0, false, err
 	case more && r.GetRevision() > 0 && v.uncommitted == nil:
 		countPart := func(part keyrange.Span) (int64, error) { return v.count(ctx, part, rev) }
-		count, err = v.handle.Pages.Count(s, rev, c.kvs[len(c.kvs)-1].Key, beforeLast, countPart)
+		count, err = v.Handle.Pages.Count(s, rev, c.kvs[len(c.kvs)-1].Key, beforeLast, countPart)
 	case more:
 		count, err = v.count(ctx, s, rev)
 	}
@@ -173,9 +180,9 @@ type collector struct {
 	req   *pb.RangeRequest
 	kvs   []*mvccpb.KeyValue
 	slab  []mvccpb.KeyValue
-	bytes arena
+	bytes Arena
 
-	memory *allowance
+	memory *Allowance
 	budget *int64 // bytes of keys and values that still fit into the reply; nil: unlimited
 }
 
@@ -188,10 +195,10 @@ func (c *collector) size(found *mvcc.Change) int {
 }
 
 // add keeps a key that a scan of v has found, unless the request has run out of memory.
-func (c *collector) add(v *view, found *mvcc.Change) error {
+func (c *collector) add(v *View, found *mvcc.Change) error {
 	if c.budget != nil {
 		if *c.budget -= int64(len(found.Key) + found.ValueLen()); *c.budget < 0 {
-			return ErrAnswerTooLarge
+			return ErrTooLarge
 		}
 	}
 	if !c.memory.take(c.size(found)) {
@@ -215,15 +222,15 @@ func (c *collector) keep(found *mvcc.Change) {
 		value = nil
 	}
 	var kv *mvccpb.KeyValue
-	clone := c.bytes.clone
+	clone := c.bytes.Clone
 	if len(c.kvs) == 0 {
 		one := &struct {
 			mvccpb.KeyValue
 			list [1]*mvccpb.KeyValue
 		}{}
 		kv, c.kvs = &one.KeyValue, one.list[:0]
-		exact := arena{make([]byte, 0, len(found.Key)+len(value))}
-		clone = exact.clone
+		exact := Arena{make([]byte, 0, len(found.Key)+len(value))}
+		clone = exact.Clone
 	} else {
 		if len(c.slab) == 0 {
 			n := min(256, max(15, 2*len(c.kvs)))
@@ -239,18 +246,18 @@ func (c *collector) keep(found *mvcc.Change) {
 	c.kvs = append(c.kvs, kv)
 }
 
-// maxReplyBytes is the maximum size of a gRPC message. A range request fails as
+// MaxReplyBytes is the maximum size of a gRPC message. A range request fails as
 // soon as its keys and values exceed it, before all of them are in memory.
-const maxReplyBytes = math.MaxInt32
+const MaxReplyBytes = math.MaxInt32
 
 // replyBudget returns a counter of the bytes that still fit into the reply. All ranges of
 // a transaction share the counter. The result is nil, meaning no limit, if the reply
 // omits some of the data read, as with keys_only. It is also nil while a log entry is
 // applied: only the member that serves the client executes the ranges, so a limit would
 // fail the entry on that member alone.
-func (v *view) replyBudget(r *pb.RangeRequest) *int64 {
+func (v *View) replyBudget(r *pb.RangeRequest) *int64 {
 	if v.uncommitted != nil || r.GetKeysOnly() || r.GetLimit() > 0 && fetchLimit(r) == 0 {
 		return nil
 	}
-	return &v.replyBytesLeft
+	return &v.ReplyBytesLeft
 }

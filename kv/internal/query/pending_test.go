@@ -1,7 +1,8 @@
-package kv
+package query
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"slices"
 	"testing"
 )
@@ -9,13 +10,13 @@ import (
 // TestSortedIndexes checks that the order is the same as when everything is sorted,
 // after any additions and removals.
 func TestSortedIndexes(t *testing.T) {
-	rnd := newRand(3)
+	rnd := rand.New(rand.NewPCG(3, 0))
 	keys := rnd.Perm(3000)
 	compare := func(a, b int32) int { return cmp.Compare(keys[a], keys[b]) }
 	var o sortedIndexes
 	var all []int32
 	for next := int32(0); int(next) < len(keys)-300; {
-		for range pick(rnd, 0, 1, 3, 300) {
+		for range []int{0, 1, 3, 300}[rnd.IntN(4)] {
 			o.add(next)
 			all = append(all, next)
 			next++
@@ -43,7 +44,7 @@ func TestSortedIndexes(t *testing.T) {
 // TestSortedIndexesAddsOneCheaply checks that adding indexes one by one does not
 // sort the existing ones again.
 func TestSortedIndexesAddsOneCheaply(t *testing.T) {
-	rnd := newRand(4)
+	rnd := rand.New(rand.NewPCG(4, 0))
 	const many = 5000
 	keys := rnd.Perm(many)
 	var o sortedIndexes

@@ -1,4 +1,4 @@
-package kv
+package query
 
 import (
 	"bytes"
@@ -9,58 +9,59 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// pending holds the changes of the current Apply call until they are written to
+// Pending holds the changes of the current Apply call until they are written to
 // Pebble. Commands read the changes of earlier commands from here.
 //
-// The byte slices alias the commands, so reset must run before Apply returns.
+// The byte slices alias the commands, so Reset must run before Apply returns.
 //
 // The changes are indexed on the first lookup. A command that deletes many keys is
 // often alone in its call, and then no lookup happens.
-type pending struct {
-	changes    []mvcc.Change
-	extraBytes int              // approximate memory use of the changes, without the bytes of the commands
-	imported   bool             // some changes come from another store, so version 1 need not mean that the key was created
+type Pending struct {
+	Changes    []mvcc.Change
+	ExtraBytes int              // approximate memory use of the changes, without the bytes of the commands
+	Imported   bool             // some changes come from another store, so version 1 need not mean that the key was created
 	older      []int32          // for each indexed change, the index of the previous change of its key, or -1
 	newest     map[string]int32 // index of the newest change of each key; the map keys alias changes
 	byKey      sortedIndexes    // index of the oldest change of each key, sorted by key
-	arena      arena            // copies of keys and values that are not part of a command
+	Arena      Arena            // copies of keys and values that are not part of a command
 }
 
-func (p *pending) reset() {
-	if cap(p.changes) > maxKeptChanges {
-		*p = pending{}
+// Reset removes all changes.
+func (p *Pending) Reset() {
+	if cap(p.Changes) > MaxKeptChanges {
+		*p = Pending{}
 		return
 	}
-	clear(p.changes) // let the commands be garbage collected
-	p.changes, p.older, p.extraBytes, p.imported = p.changes[:0], p.older[:0], 0, false
+	clear(p.Changes) // let the commands be garbage collected
+	p.Changes, p.older, p.ExtraBytes, p.Imported = p.Changes[:0], p.older[:0], 0, false
 	clear(p.newest)
 	p.byKey.reset()
-	p.arena.reset()
+	p.Arena.reset()
 }
 
-// maxKeptChanges bounds the memory that is reused by the next Apply call.
-const maxKeptChanges = 64 << 10
+// MaxKeptChanges bounds the memory that is reused by the next Apply call.
+const MaxKeptChanges = 64 << 10
 
 // unsafeString returns b as a string without copying it. b must not be modified
-// while the string is in use, which here is until reset.
+// while the string is in use, which here is until Reset.
 func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// add appends a change. Its key and value must not be modified until reset.
-func (p *pending) add(c mvcc.Change) {
+// Add appends a change. Its key and value must not be modified until Reset.
+func (p *Pending) Add(c mvcc.Change) {
 	if c.Deleted() {
-		p.extraBytes += mvcc.BatchBytes(c.Key, nil)
+		p.ExtraBytes += mvcc.BatchBytes(c.Key, nil)
 	}
-	p.changes = append(p.changes, c)
+	p.Changes = append(p.Changes, c)
 }
 
 // index brings the lookup structures p.older, p.newest and p.byKey up to date with
-// p.changes.
-func (p *pending) index() {
+// p.Changes.
+func (p *Pending) index() {
 	if p.newest == nil {
 		p.newest = make(map[string]int32)
 	}
-	for i := len(p.older); i < len(p.changes); i++ {
-		key := unsafeString(p.changes[i].Key)
+	for i := len(p.older); i < len(p.Changes); i++ {
+		key := unsafeString(p.Changes[i].Key)
 		older, changed := p.newest[key]
 		if !changed {
 			older = -1
@@ -71,16 +72,16 @@ func (p *pending) index() {
 	}
 }
 
-// versionAt returns the newest pending change of key at or before revision rev, or nil if
+// VersionAt returns the newest pending change of key at or before revision rev, or nil if
 // there is no such change.
-func (p *pending) versionAt(key []byte, rev int64) *mvcc.Change {
-	if len(p.changes) == 0 {
+func (p *Pending) VersionAt(key []byte, rev int64) *mvcc.Change {
+	if len(p.Changes) == 0 {
 		return nil
 	}
 	p.index()
 	i, ok := p.newest[unsafeString(key)]
 	for ; ok && i >= 0; i = p.older[i] {
-		if c := &p.changes[i]; c.Main <= rev {
+		if c := &p.Changes[i]; c.Main <= rev {
 			return c
 		}
 	}
@@ -89,26 +90,26 @@ func (p *pending) versionAt(key []byte, rev int64) *mvcc.Change {
 
 // countChange returns by how much the pending changes up to revision rev raise the number of
 // keys in s. No change may be imported.
-func (p *pending) countChange(s keyrange.Span, rev int64) (n int64) {
+func (p *Pending) countChange(s keyrange.Span, rev int64) (n int64) {
 	for _, first := range p.keysIn(s) {
-		oldest := &p.changes[first]
+		oldest := &p.Changes[first]
 		if oldest.Main > rev {
 			continue
 		}
 		if oldest.Version != 1 { // the key existed before
 			n--
 		}
-		if !p.versionAt(oldest.Key, rev).Deleted() {
+		if !p.VersionAt(oldest.Key, rev).Deleted() {
 			n++
 		}
 	}
 	return n
 }
 
-// rollback removes all changes but the first n.
-func (p *pending) rollback(n int) {
+// Rollback removes all changes but the first n.
+func (p *Pending) Rollback(n int) {
 	for i := len(p.older) - 1; i >= n; i-- {
-		if key := unsafeString(p.changes[i].Key); p.older[i] >= 0 {
+		if key := unsafeString(p.Changes[i].Key); p.older[i] >= 0 {
 			p.newest[key] = p.older[i]
 		} else {
 			delete(p.newest, key)
@@ -118,16 +119,16 @@ func (p *pending) rollback(n int) {
 		p.older = p.older[:n]
 		p.byKey.truncate(int32(n))
 	}
-	clear(p.changes[n:])
-	p.changes = p.changes[:n]
+	clear(p.Changes[n:])
+	p.Changes = p.Changes[:n]
 }
 
 // keysIn returns the index of the oldest change of each changed key in s, sorted by key. The
-// result is valid until the next call of add.
-func (p *pending) keysIn(s keyrange.Span) []int32 {
+// result is valid until the next call of Add.
+func (p *Pending) keysIn(s keyrange.Span) []int32 {
 	p.index()
-	p.byKey.sort(func(a, b int32) int { return bytes.Compare(p.changes[a].Key, p.changes[b].Key) })
-	byKey := func(i int32, key []byte) int { return bytes.Compare(p.changes[i].Key, key) }
+	p.byKey.sort(func(a, b int32) int { return bytes.Compare(p.Changes[a].Key, p.Changes[b].Key) })
+	byKey := func(i int32, key []byte) int { return bytes.Compare(p.Changes[i].Key, key) }
 	keys := p.byKey.indexes
 	from, _ := slices.BinarySearchFunc(keys, s.From, byKey)
 	if keys = keys[from:]; s.To == nil {
@@ -137,9 +138,9 @@ func (p *pending) keysIn(s keyrange.Span) []int32 {
 	return keys[:to]
 }
 
-// arena allocates small byte slices from larger blocks. The slices are valid until
-// arena.reset is called.
-type arena struct{ block []byte }
+// Arena allocates small byte slices from larger blocks. The slices are valid until
+// the arena is reset.
+type Arena struct{ block []byte }
 
 // These are the size limits, in bytes, of the blocks that an arena allocates. Each new
 // block is twice as large as the previous one, up to the maximum.
@@ -148,8 +149,8 @@ const (
 	maxArenaBlock = 64 << 10
 )
 
-// clone returns a copy of b, which is never nil.
-func (a *arena) clone(b []byte) []byte {
+// Clone returns a copy of b, which is never nil.
+func (a *Arena) Clone(b []byte) []byte {
 	if cap(a.block)-len(a.block) < len(b) {
 		size := min(max(2*cap(a.block), minArenaBlock), maxArenaBlock)
 		a.block = make([]byte, 0, max(size, len(b)))
@@ -160,7 +161,7 @@ func (a *arena) clone(b []byte) []byte {
 }
 
 // reset allows the newest block to be reused.
-func (a *arena) reset() {
+func (a *Arena) reset() {
 	if cap(a.block) > maxArenaBlock {
 		a.block = nil
 	}

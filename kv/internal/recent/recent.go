@@ -1,19 +1,10 @@
-package kv
-
-import (
-	"bytes"
-	"hash/maphash"
-
-	"github.com/musterhq/muster/kv/internal/mvcc"
-)
-
-// recent caches the newest metadata of every key that was written since a certain
+// Package recent caches the newest metadata of every key that was written since a certain
 // Raft index. Everything up to that index is in tables on disk, so the newest
 // version of a key that is not cached can only be there. The applier then skips the
 // memtables: a search there touches some twenty cache lines, while the bloom
 // filters of the tables exclude most new keys with one cache line each.
 //
-// It consists of two tables. All writes go to the young one. Once the index at
+// The cache consists of two tables. All writes go to the young one. Once the index at
 // which the young table began is durable, the old table is emptied and the two
 // change places. The memory is bounded by that of the memtables, which contain the
 // same keys.
@@ -23,28 +14,39 @@ import (
 // An Apply call that changes a very large number of keys, such as one that deletes
 // all of them, is not cached. The database is flushed instead, and the cache starts
 // empty.
-type recent struct {
-	young, old recentTable
+package recent
+
+import (
+	"bytes"
+	"hash/maphash"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Cache holds the metadata of recently written keys.
+type Cache struct {
+	young, old table
 	seed       maphash.Seed
 
-	limit      int  // maximum number of changes cached in one Apply call
-	added      int  // number of changes cached in the current call
-	overflowed bool // there were more than limit: don't use the cache until it is created anew
+	Limit      int  // maximum number of changes cached in one Apply call
+	Added      int  // number of changes cached in the current call
+	Overflowed bool // there were more than Limit: don't use the cache until it is created anew
 }
 
-func newRecent(applied uint64) recent {
-	return recent{young: newRecentTable(applied), old: newRecentTable(applied), seed: maphash.MakeSeed(), limit: maxRecentChanges}
+// New returns an empty cache for a database in which the given index is applied and durable.
+func New(applied uint64) Cache {
+	return Cache{young: newTable(applied), old: newTable(applied), seed: maphash.MakeSeed(), Limit: maxChanges}
 }
 
-// maxRecentChanges is the maximum number of changes per Apply call whose key metadata is
+// maxChanges is the maximum number of changes per Apply call whose key metadata is
 // cached in memory. That many take about 20 MiB.
-const maxRecentChanges = 1 << 18
+const maxChanges = 1 << 18
 
-// add caches the key metadata of changes that were just written to Pebble. If there are
-// too many, it sets r.overflowed instead.
-func (r *recent) add(changes []mvcc.Change) {
-	if r.added += len(changes); r.added > r.limit {
-		r.overflowed = true
+// Add caches the key metadata of changes that were just written to Pebble. If there are
+// too many, it sets r.Overflowed instead.
+func (r *Cache) Add(changes []mvcc.Change) {
+	if r.Added += len(changes); r.Added > r.Limit {
+		r.Overflowed = true
 		return
 	}
 	for i := range changes {
@@ -52,25 +54,9 @@ func (r *recent) add(changes []mvcc.Change) {
 	}
 }
 
-// resetRecent flushes the database and empties the cache of recently written keys, if the
-// last Apply call had too many changes for that cache.
-func (s *Store) resetRecent() error {
-	a := &s.applier
-	if !a.recent.overflowed {
-		return nil
-	}
-	if err := s.engine.Flush(a.database); err != nil {
-		return err
-	}
-	most := a.recent.limit
-	a.recent = newRecent(a.database.State.Load().Applied)
-	a.recent.limit = most
-	return nil
-}
-
-// flushed evicts the older of the cache's two tables once all its keys are on disk. The
+// Flushed evicts the older of the cache's two tables once all its keys are on disk. The
 // arguments are the store's highest durable Raft index and its applied index.
-func (r *recent) flushed(durable, applied uint64) {
+func (r *Cache) Flushed(durable, applied uint64) {
 	if durable < r.young.from {
 		return
 	}
@@ -78,9 +64,10 @@ func (r *recent) flushed(durable, applied uint64) {
 	r.young.reset(applied)
 }
 
-func (r *recent) get(key []byte) (mvcc.Meta, bool) {
+// Get returns the metadata of key, if it is cached.
+func (r *Cache) Get(key []byte) (mvcc.Meta, bool) {
 	hash := maphash.Bytes(r.seed, key)
-	for _, t := range []*recentTable{&r.young, &r.old} {
+	for _, t := range []*table{&r.young, &r.old} {
 		if i, _ := t.find(key, hash); i >= 0 {
 			return t.metas[i], true
 		}
@@ -89,11 +76,11 @@ func (r *recent) get(key []byte) (mvcc.Meta, bool) {
 }
 
 // put stores the metadata of key, which it copies. Version 0 means deleted.
-func (r *recent) put(key []byte, m mvcc.Meta) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
+func (r *Cache) put(key []byte, m mvcc.Meta) { r.young.put(key, maphash.Bytes(r.seed, key), m) }
 
-// recentTable maps keys to their metadata. Its elements contain no pointers, so the garbage
+// table maps keys to their metadata. Its elements contain no pointers, so the garbage
 // collector does not have to scan it.
-type recentTable struct {
+type table struct {
 	from uint64 // the table has the keys of all commands applied after this index, until the next table begins
 
 	index  map[uint32]int32 // positions in metas, by the hash of the key; a colliding key takes the next free number
@@ -102,13 +89,13 @@ type recentTable struct {
 	bounds []int  // key i is keys[bounds[i]:bounds[i+1]]
 }
 
-func newRecentTable(from uint64) recentTable {
-	return recentTable{from: from, index: map[uint32]int32{}, bounds: []int{0}}
+func newTable(from uint64) table {
+	return table{from: from, index: map[uint32]int32{}, bounds: []int{0}}
 }
 
 // find returns the position of key in t.metas, or -1 if the key is missing. slot is the
 // number under which t.index has the key, or would store it.
-func (t *recentTable) find(key []byte, hash uint64) (i int32, slot uint32) {
+func (t *table) find(key []byte, hash uint64) (i int32, slot uint32) {
 	for slot = uint32(hash); ; slot++ {
 		i, ok := t.index[slot]
 		if !ok {
@@ -120,7 +107,7 @@ func (t *recentTable) find(key []byte, hash uint64) (i int32, slot uint32) {
 	}
 }
 
-func (t *recentTable) put(key []byte, hash uint64, m mvcc.Meta) {
+func (t *table) put(key []byte, hash uint64, m mvcc.Meta) {
 	i, slot := t.find(key, hash)
 	if i >= 0 {
 		t.metas[i] = m
@@ -133,9 +120,9 @@ func (t *recentTable) put(key []byte, hash uint64, m mvcc.Meta) {
 }
 
 // reset empties the table. It keeps the memory unless most of it was unused.
-func (t *recentTable) reset(from uint64) {
+func (t *table) reset(from uint64) {
 	if 8*len(t.metas) < cap(t.metas) || 8*len(t.keys) < cap(t.keys) {
-		*t = newRecentTable(from)
+		*t = newTable(from)
 		return
 	}
 	clear(t.index)

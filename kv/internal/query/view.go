@@ -1,0 +1,193 @@
+// Package query reads keys as of one revision, and executes etcd's range requests. While a command
+// is applied, it also sees the changes that are not written to the database yet.
+package query
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"sync"
+
+	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// View reads a database as of one revision. In the applier it also sees the
+// uncommitted changes of the current Apply call. Only one goroutine may use a view.
+type View struct {
+	mvcc.Reader
+	uncommitted    *Pending      // uncommitted changes of the applier; nil for readers
+	keys           keyCursor     // the current scan
+	Handle         engine.Handle // keeps the database open for a reader; zero for the applier
+	Rev            int64         // newest main revision to read
+	Compacted      int64         // lower revisions can't be read
+	ReplyBytesLeft int64         // bytes of keys and values that still fit into the reply
+	Memory         Allowance
+}
+
+// views is a pool of view objects, which lets reads reuse their buffers.
+var views = sync.Pool{New: func() any { return &View{} }}
+
+// Open returns a view of the current revision for a reader, who must release it.
+func Open(e *engine.Engine) (*View, error) {
+	// The reader registers before it looks up the compacted revision, so that a purge either waits
+	// for it or deletes only what it refuses to read.
+	h, err := e.Acquire()
+	if err != nil {
+		return nil, err
+	}
+	v, st := views.Get().(*View), h.State.Load()
+	*v = View{
+		Reader: mvcc.Reader{DB: h.DB, Summary: h.Summary, Indexed: h.Index.Complete(), Buffers: v.Buffers},
+		Handle: h, Rev: st.Current, Compacted: st.Compacted, ReplyBytesLeft: MaxReplyBytes,
+		Memory: Allowance{Limit: math.MaxInt64},
+	}
+	return v, nil
+}
+
+// WithPending returns a view for the applier, which sees the changes in p.
+func WithPending(d *engine.Database, p *Pending) View {
+	return View{Reader: mvcc.Reader{DB: d.DB, Summary: d.Summary}, uncommitted: p, Memory: Allowance{Limit: math.MaxInt64}}
+}
+
+// Close closes the view's iterators, and ends its scan. The view can be used again afterwards.
+func (v *View) Close() error {
+	v.keys = keyCursor{}
+	return v.Reader.Close()
+}
+
+// Release closes a reader's view, releases its database, and returns the view to the pool.
+// Changes that it returned are invalid from then on.
+func (v *View) Release() error {
+	err := v.Reader.Close()
+	v.Handle.Release()
+	v.Trim()
+	*v = View{Reader: mvcc.Reader{Buffers: v.Buffers}}
+	views.Put(v)
+	return err
+}
+
+// Lookup returns the version of key as of revision rev, and whether the key exists
+// then.
+func (v *View) Lookup(key []byte, rev int64, d mvcc.Detail) (mvcc.Change, bool, error) {
+	if v.uncommitted != nil {
+		if c := v.uncommitted.VersionAt(key, rev); c != nil {
+			return *c, !c.Deleted(), nil
+		}
+	}
+	return v.Find(key, mvcc.Revision{Main: rev, Sub: mvcc.Newest}, d)
+}
+
+// Each visits the existing keys of the span as of revision rev, in order, until visit returns
+// false or an error. The argument of visit is valid during the call.
+func (v *View) Each(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail, visit func(*mvcc.Change) (bool, error)) error {
+	if s.Single {
+		var exists bool
+		var err error
+		if v.keys.Change, exists, err = v.Lookup(s.From, rev, d); err == nil && exists {
+			_, err = visit(&v.keys.Change)
+		}
+		return err
+	}
+	keys := v.cursor(ctx, s, rev, d)
+	for keys.next() {
+		if more, err := visit(&keys.Change); err != nil || !more {
+			return err
+		}
+	}
+	return keys.stored.Err
+}
+
+// count returns the number of keys in the span as of revision rev.
+func (v *View) count(ctx context.Context, s keyrange.Span, rev int64) (n int64, err error) {
+	if s.Single || v.uncommitted != nil && v.uncommitted.Imported {
+		err = v.Each(ctx, s, rev, mvcc.KeysOnly, func(*mvcc.Change) (bool, error) {
+			n++
+			return true, nil
+		})
+		return n, err
+	}
+	if v.uncommitted != nil && !s.Empty() {
+		n = v.uncommitted.countChange(s, rev)
+	}
+	stored := v.Scan(ctx, s, rev, mvcc.KeysOnly)
+	n += stored.Skip(math.MaxInt64)
+	return n, stored.Err
+}
+
+// keyCursor iterates over the keys of a span that exist at a revision. It merges the keys in the
+// database with the uncommitted changes, which take precedence.
+type keyCursor struct {
+	mvcc.Change // valid after next has returned true, until the next call
+
+	stored      *mvcc.Cursor // its field Err says why the iteration ended
+	ahead       bool         // stored is at a key that was not returned yet
+	uncommitted *Pending
+	changed     []int32 // the remaining keys of the span that have uncommitted changes
+	rev         int64
+}
+
+// cursor returns a cursor before the first key of s, which must not be a single key. It ends the
+// view's previous scan.
+func (v *View) cursor(ctx context.Context, s keyrange.Span, rev int64, d mvcc.Detail) *keyCursor {
+	v.keys = keyCursor{stored: v.Scan(ctx, s, rev, d), uncommitted: v.uncommitted, rev: rev}
+	if v.uncommitted != nil && !s.Empty() {
+		v.keys.changed = v.uncommitted.keysIn(s)
+	}
+	return &v.keys
+}
+
+// next moves to the next key. It returns false at the end of the span, and after an error.
+func (c *keyCursor) next() bool {
+	for {
+		c.ahead = c.ahead || c.stored.Next()
+		if len(c.changed) == 0 || c.stored.Err != nil {
+			break
+		}
+		key := c.uncommitted.Changes[c.changed[0]].Key
+		order := 1
+		if c.ahead {
+			order = bytes.Compare(c.stored.Key, key)
+		}
+		if order < 0 {
+			break
+		}
+		c.changed = c.changed[1:]
+		change := c.uncommitted.VersionAt(key, c.rev)
+		if change == nil {
+			continue // the key was changed only after rev
+		}
+		c.ahead = c.ahead && order > 0
+		if !change.Deleted() {
+			c.Change = *change
+			return true
+		}
+	}
+	found := c.ahead
+	c.Change, c.ahead = c.stored.Change, false
+	return found
+}
+
+// skip moves past the next n keys.
+func (c *keyCursor) skip(n int64) {
+	for ; n > 0 && (c.ahead || len(c.changed) > 0); n-- {
+		if !c.next() {
+			return
+		}
+	}
+	c.stored.Skip(n)
+}
+
+// Allowance counts the memory that a request needs. Once that exceeds the limit, the
+// request stops allocating, and only goes on counting.
+type Allowance struct{ Limit, Needed int64 }
+
+// take counts n bytes, and reports whether the request may allocate them.
+func (a *Allowance) take(n int) bool {
+	a.Needed += int64(n)
+	return !a.Exceeded()
+}
+
+// Exceeded reports whether the request needs more memory than it may use.
+func (a *Allowance) Exceeded() bool { return a.Needed > a.Limit }

@@ -1,0 +1,60 @@
+package recent
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// TestRecent checks that the cache returns the latest metadata of every key that
+// was written after the durable index, and no outdated metadata of other keys.
+func TestRecent(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 0))
+	c := New(0)
+	type write struct {
+		at   uint64
+		meta mvcc.Meta
+	}
+	last := map[string]write{}
+	durable := uint64(0)
+	for index := uint64(1); index < 60_000; index++ {
+		key := fmt.Sprint(r.IntN(5000))
+		m := mvcc.Meta{Create: 1, Version: int64(index)}
+		c.put([]byte(key), m)
+		last[key] = write{index, m}
+		if r.IntN(3000) == 0 {
+			durable += uint64(r.IntN(int(index - durable)))
+			c.Flushed(durable, index)
+		}
+		key = fmt.Sprint(r.IntN(5000))
+		w, written := last[key]
+		got, known := c.Get([]byte(key))
+		if known && got != w.meta || written && w.at > durable && !known {
+			t.Fatalf("at %d, durable %d: key %s of %d: %+v, %v", index, durable, key, w.at, got, known)
+		}
+	}
+	if _, known := c.Get([]byte("never")); known {
+		t.Error("returned a key that was never written")
+	}
+}
+
+func TestRecentTableKeepsKeysWithTheSameHashApart(t *testing.T) {
+	const hash = 1<<32 - 1 // the next slot is 0
+	table := newTable(0)
+	keys := []string{"a", "ab", "", "b"}
+	for version := range int64(2) {
+		for i, key := range keys {
+			table.put([]byte(key), hash, mvcc.Meta{Create: int64(i), Version: version})
+		}
+	}
+	for want, key := range keys {
+		if i, _ := table.find([]byte(key), hash); i < 0 || table.metas[i] != (mvcc.Meta{Create: int64(want), Version: 1}) {
+			t.Errorf("key %q is at position %d of %v", key, i, table.metas)
+		}
+	}
+	if i, _ := table.find([]byte("c"), hash); i >= 0 {
+		t.Errorf("a missing key was found at position %d", i)
+	}
+}
