@@ -185,7 +185,7 @@ func TestTLSTrouble(t *testing.T) {
 				tb.Start()
 				ta := New(Config{Network: from, Handler: &node{id: 1}, OnTLSFailure: near.note})
 				_, _, err = ta.Call(t.Context(), l.Addr().String(), 0, wire.Request{Probe: &wire.Probe{}})
-				if c.atOther != "" {
+				if c.atOther != "" && err != nil {
 					far.wait() // closing it might come before it has read the last word
 				}
 				_ = tb.Close() // waits for the acceptor's side
