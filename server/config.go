@@ -27,8 +27,8 @@ type Config struct {
 	// configured. An address that begins with unix:// or unixs:// is the file name of a
 	// Unix socket, without or with TLS. Default: 127.0.0.1:2379.
 	Listen string
-	// Advertise is the address that other members and clients use to reach this server.
-	// Several addresses are separated by commas; members use the first. If the port speaks
+	// Advertise is the address that clients, and members of earlier releases, use to reach this
+	// server. Several addresses are separated by commas; members use the first. If the port speaks
 	// TLS, https:// is put before the address. Default: the first address of Listen, with the
 	// actual port if Listen has port 0.
 	Advertise string
@@ -118,16 +118,16 @@ type Auth struct {
 func (a Auth) options(certNames bool) (etcdapi.Authentication, error) {
 	jwt, err := etcdapi.ParseTokenSpec(cmp.Or(a.Token, "simple"))
 	if err != nil {
-		return etcdapi.Authentication{}, fmt.Errorf("%w: --auth-token: %w", muster.ErrConfig, err)
+		return etcdapi.Authentication{}, invalid("--auth-token: %w", err)
 	}
 	if a.BcryptCost != 0 && (a.BcryptCost < bcrypt.MinCost || a.BcryptCost > bcrypt.MaxCost) {
-		return etcdapi.Authentication{}, fmt.Errorf("%w: --bcrypt-cost %d: want %d to %d", muster.ErrConfig, a.BcryptCost, bcrypt.MinCost, bcrypt.MaxCost)
+		return etcdapi.Authentication{}, invalid("--bcrypt-cost %d: want %d to %d", a.BcryptCost, bcrypt.MinCost, bcrypt.MaxCost)
 	}
 	if a.TokenTTL < 0 {
-		return etcdapi.Authentication{}, fmt.Errorf("%w: --auth-token-ttl %v: want a positive time", muster.ErrConfig, a.TokenTTL)
+		return etcdapi.Authentication{}, invalid("--auth-token-ttl %v: want a positive time", a.TokenTTL)
 	}
 	if len(a.RootPassword) > 72 { // the limit of bcrypt
-		return etcdapi.Authentication{}, fmt.Errorf("%w: the password of root is longer than 72 bytes", muster.ErrConfig)
+		return etcdapi.Authentication{}, invalid("the password of root is longer than 72 bytes")
 	}
 	return etcdapi.Authentication{
 		Tokens: etcdapi.NewTokens(a.TokenTTL), JWT: jwt, BcryptCost: a.BcryptCost, ClientCertAuth: certNames, RootPassword: a.RootPassword,
@@ -190,7 +190,8 @@ func ParseAutoCompaction(mode, retention string) (AutoCompaction, error) {
 			d, err = time.ParseDuration(retention)
 		}
 		if err != nil || d < 0 {
-			return AutoCompaction{}, fmt.Errorf("--auto-compaction-retention %q: want a duration, such as 30m, or a number of hours", retention)
+			return AutoCompaction{},
+				fmt.Errorf("--auto-compaction-retention %q: want a duration, such as 30m, or a number of hours", retention)
 		}
 		return AutoCompaction{Period: d}, nil
 	}
@@ -243,46 +244,39 @@ func (c Config) monitoredFiles() metrics.Files {
 
 // validate returns an error for settings that package muster doesn't check.
 func (c Config) validate() error {
-	if err := c.TLS.validate(); err != nil {
-		return err
-	}
-	if err := c.Tracing.validate(); err != nil {
-		return err
-	}
 	clients, _, err := c.endpoints()
-	if err != nil {
+	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), err); err != nil {
 		return err
-	}
-	invalid := func(format string, args ...any) error {
-		return fmt.Errorf("%w: "+format, append([]any{muster.ErrConfig}, args...)...)
 	}
 	host, _, _ := net.SplitHostPort(clients[0].addr)
 	if ip := net.ParseIP(host); c.Advertise == "" && !clients[0].unix && (host == "" || ip != nil && ip.IsUnspecified()) {
-		return invalid("--listen %q is every address of this machine, and none that could be told to others: say with --advertise where clients reach it", c.Listen)
+		return invalid("--listen %q is every address of this machine, and none that could be told to others: "+
+			"say with --advertise where clients reach it", c.Listen)
 	}
 	if _, err := middleware.NewAccess(c.HTTP.CORS, nil, nil); err != nil {
 		return invalid("--cors %w", err)
 	}
-	if c.Metrics != "" && c.Metrics != "basic" && c.Metrics != "extensive" {
+	switch limits, keep := c.Limits, c.AutoCompaction; {
+	case c.Metrics != "" && c.Metrics != "basic" && c.Metrics != "extensive":
 		return invalid("metrics %q (--metrics): want basic or extensive", c.Metrics)
-	}
-	if c.RequestTimeout < 0 {
+	case c.RequestTimeout < 0:
 		return invalid("request timeout %v: want a positive time", c.RequestTimeout)
-	}
-	if c.WatchProgressInterval < 0 {
+	case c.WatchProgressInterval < 0:
 		return invalid("interval of watch progress (--watch-progress-notify-interval) %v: want a positive time", c.WatchProgressInterval)
-	}
-	if c.Limits.TxnOps < 0 {
-		return invalid("--max-txn-ops %d: want a positive number", c.Limits.TxnOps)
-	}
-	if n := c.Limits.RequestBytes; n < 0 || n > maxRequestBytes {
-		return invalid("--max-request-bytes %d: want 1 byte to 30 MiB (%d)", n, maxRequestBytes)
-	}
-	if c.Limits.ResponseBytes < 0 {
-		return invalid("--response-memory-bytes %d: want a positive number", c.Limits.ResponseBytes)
-	}
-	if a := c.AutoCompaction; a.Period < 0 || a.Revisions < 0 || a.Period > 0 && a.Revisions > 0 {
-		return invalid("automatic compaction (--auto-compaction-mode, --auto-compaction-retention): want a period or a number of revisions, and one of them")
+	case limits.TxnOps < 0:
+		return invalid("--max-txn-ops %d: want a positive number", limits.TxnOps)
+	case limits.RequestBytes < 0 || limits.RequestBytes > maxRequestBytes:
+		return invalid("--max-request-bytes %d: want 1 byte to 30 MiB (%d)", limits.RequestBytes, maxRequestBytes)
+	case limits.ResponseBytes < 0:
+		return invalid("--response-memory-bytes %d: want a positive number", limits.ResponseBytes)
+	case keep.Period < 0 || keep.Revisions < 0 || keep.Period > 0 && keep.Revisions > 0:
+		return invalid("automatic compaction (--auto-compaction-mode, --auto-compaction-retention): " +
+			"want a period or a number of revisions, and one of them")
 	}
 	return nil
+}
+
+// invalid returns an error about the configuration.
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", muster.ErrConfig, fmt.Errorf(format, args...))
 }

@@ -55,7 +55,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	if s.tracer != nil {
 		traces = s.tracer.Options()
 	}
-	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), s.api.Options(), []grpc.ServerOption{ // later options replace earlier ones
+	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), s.api.Options(), []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{

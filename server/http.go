@@ -153,7 +153,8 @@ func (s *Server) serveGateway(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.TLS.ClientAuth && s.store.Auth().Enabled() && r.TLS != nil {
 		for _, chain := range r.TLS.VerifiedChains {
 			if len(chain) > 0 && chain[0].Subject.CommonName != "" {
-				http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
+				http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected",
+					http.StatusBadRequest)
 				return
 			}
 		}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -49,23 +48,23 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 				fallthrough
 			case "https":
 				if !c.TLS.on() {
-					return nil, fmt.Errorf("%w: %s %s: there is no certificate to speak TLS with; "+
-						"give --tls-cert and --tls-key, or --auto-tls", muster.ErrConfig, what, a)
+					return nil, invalid("%s %s: there is no certificate to speak TLS with; "+
+						"give --tls-cert and --tls-key, or --auto-tls", what, a)
 				}
 			default:
-				return nil, fmt.Errorf("%w: %s %q: want host:port, or a URL that starts with http://, https://, "+
-					"unix:// or unixs://", muster.ErrConfig, what, a)
+				return nil, invalid("%s %q: want host:port, or a URL that starts with http://, https://, "+
+					"unix:// or unixs://", what, a)
 			}
 		}
 		switch {
 		case !e.unix:
 			parsed, err := address.Parse(a)
 			if err != nil {
-				return nil, fmt.Errorf("%w: %s %q %w", muster.ErrConfig, what, a, err)
+				return nil, invalid("%s %q %w", what, a, err)
 			}
 			e.addr = parsed.Lower().String()
 		case file == "":
-			return nil, fmt.Errorf("%w: %s %q: the path of the socket is missing", muster.ErrConfig, what, a)
+			return nil, invalid("%s %q: the path of the socket is missing", what, a)
 		default:
 			e.addr = file
 		}

@@ -182,7 +182,7 @@ func newServer(
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
-		Node: s.node, Store: store, Size: store.Size, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
+		Node: s.node, Store: store, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords,
 		MusterVersion: muster.Version, EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/pki"
 )
@@ -20,7 +19,7 @@ import (
 type TLS struct {
 	CertFile, KeyFile string // the server's certificate
 	// ClientCertFile and ClientKeyFile are the certificate for requests to the client
-	// ports of other members. Default: CertFile and KeyFile.
+	// ports of members of release 0.2.0 or earlier. Default: CertFile and KeyFile.
 	ClientCertFile, ClientKeyFile string
 	// Auto creates a self-signed certificate in the data directory. Connections are
 	// encrypted, but clients can't verify the server.
@@ -88,7 +87,7 @@ func (f TLS) validate() error {
 	refuse(suitesErr != nil, "--cipher-suites: %v", suitesErr)
 	refuse(len(f.CipherSuites) > 0 && lo == tls.VersionTLS13, "--cipher-suites is for TLS 1.2, which --tls-min-version TLS1.3 leaves out")
 	if len(errs) > 0 {
-		return fmt.Errorf("%w: %w", muster.ErrConfig, errors.Join(errs...))
+		return invalid("%w", errors.Join(errs...))
 	}
 	return nil
 }
@@ -131,7 +130,7 @@ func (f TLS) check() error {
 		return nil
 	}
 	if err := f.port().Check(); err != nil {
-		return fmt.Errorf("%w: TLS for clients: %w", muster.ErrConfig, err)
+		return invalid("TLS for clients: %w", err)
 	}
 	return nil
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -38,10 +37,10 @@ func (t Tracing) validate() error {
 		return nil
 	}
 	if t.SamplingRate < 0 || t.SamplingRate > tracing.MaxSamplingRate {
-		return fmt.Errorf("%w: --distributed-tracing-sampling-rate %d: want 0 to %d", muster.ErrConfig, t.SamplingRate, tracing.MaxSamplingRate)
+		return invalid("--distributed-tracing-sampling-rate %d: want 0 to %d", t.SamplingRate, tracing.MaxSamplingRate)
 	}
 	if err := tracing.CheckAddress(t.address()); err != nil {
-		return fmt.Errorf("%w: --distributed-tracing-address %q: %w", muster.ErrConfig, t.Address, err)
+		return invalid("--distributed-tracing-address %q: %w", t.Address, err)
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -41,7 +43,7 @@ type Budget struct {
 	unmeasured             int64 // see StartUnmeasured
 	checking               bool  // check is scheduled
 	totals                 Totals
-	waitsLog, stallsLog    rateLimit
+	waitsLog, stallsLog    rate.Sometimes
 }
 
 // share is a part of the budget with its own queue.
@@ -56,6 +58,7 @@ func (s *share) hasRoom(n int64) bool { return s.used+n <= s.size }
 func New(limit int64, log *slog.Logger) *Budget {
 	b := &Budget{limit: limit, log: log, closed: make(chan struct{}), held: map[*Reservation]struct{}{}}
 	b.close = sync.OnceFunc(func() { close(b.closed) })
+	b.waitsLog.Interval, b.stallsLog.Interval = logInterval, logInterval
 	b.medium.size, b.watches.size = limit/8, limit/8
 	b.large.size = limit - b.medium.size - b.watches.size
 	return b

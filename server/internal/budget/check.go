@@ -31,12 +31,14 @@ func (b *Budget) check() {
 	}
 	b.scheduleCheck()
 	var waits, stalls []any // attributes of lines for the log
-	if st.Noticeable() && b.waitsLog.allow(now) {
-		waits = append(b.largestUser().attrs(), "waiting", st.Requests, "longest", st.Longest.Round(time.Millisecond), "limit", b.limit)
+	if st.Noticeable() {
+		b.waitsLog.Do(func() {
+			waits = append(b.largestUser().attrs(), "waiting", st.Requests, "longest", st.Longest.Round(time.Millisecond), "limit", b.limit)
+		})
 	}
 	stalled := b.takeStalled(now)
-	if len(stalled) > 0 && b.stallsLog.allow(now) {
-		stalls = append(largest(stalled).attrs(), "closed_so_far", b.totals.Aborted)
+	if len(stalled) > 0 {
+		b.stallsLog.Do(func() { stalls = append(largest(stalled).attrs(), "closed_so_far", b.totals.Aborted) })
 	}
 	b.mu.Unlock()
 
@@ -110,15 +112,4 @@ func largest[K comparable](sums map[K]*usage) *usage {
 // the log's handler quotes.
 func (u *usage) attrs() []any {
 	return []any{"user", u.User, "addr", u.Addr, "prefix", u.Prefix, "responses", u.responses, "bytes", u.bytes}
-}
-
-// rateLimit allows one line in each logInterval.
-type rateLimit struct{ next time.Time }
-
-func (l *rateLimit) allow(now time.Time) bool {
-	if now.Before(l.next) {
-		return false
-	}
-	l.next = now.Add(logInterval)
-	return true
 }

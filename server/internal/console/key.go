@@ -139,7 +139,8 @@ func (c *Console) write(ctx context.Context, r writeRequest) (none struct{}, err
 		op.Request = &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: r.Key, Value: r.Value, IgnoreLease: r.Revision != 0}}
 	}
 	unchanged := &pb.Compare{Key: r.Key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: r.Revision}}
-	resp, err := pb.NewKVClient(c.Conn).Txn(c.API.OnBehalf(ctx), &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{op}})
+	resp, err := pb.NewKVClient(c.Conn).Txn(c.API.OnBehalf(ctx),
+		&pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{op}})
 	if err == nil && !resp.GetSucceeded() {
 		err = errChanged
 	}

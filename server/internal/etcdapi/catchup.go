@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -76,10 +77,8 @@ func (s *Server) awaitReplay(ctx context.Context) error {
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	for !s.caughtUp.Load() && !s.start.replayed(s.cfg.Node.Glance().Applied) {
-		select {
-		case <-time.After(replayPoll):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := wait.Sleep(ctx, replayPoll); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -88,9 +88,7 @@ func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.H
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
-	resp := &pb.HashResponse{Header: &pb.ResponseHeader{Revision: rev}, Hash: sum}
-	s.fill(resp.Header)
-	return resp, nil
+	return &pb.HashResponse{Header: s.headerAt(rev), Hash: sum}, nil
 }
 
 // HashKV implements etcd's Maintenance.HashKV, the hash of all keys at a revision.
@@ -100,12 +98,7 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
-	resp := &pb.HashKVResponse{
-		Header: &pb.ResponseHeader{Revision: h.Current},
-		Hash:   h.Sum, CompactRevision: h.Compacted, HashRevision: h.Revision,
-	}
-	s.fill(resp.Header)
-	return resp, nil
+	return &pb.HashKVResponse{Header: s.headerAt(h.Current), Hash: h.Sum, CompactRevision: h.Compacted, HashRevision: h.Revision}, nil
 }
 
 // MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader

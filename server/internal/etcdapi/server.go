@@ -13,7 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -169,8 +168,7 @@ func New(cfg Config) *Server {
 	}
 }
 
-// Options returns the gRPC options that the services need, with the limits and
-// keepalive settings of etcd.
+// Options returns the gRPC options that the services need, with the limits of etcd.
 func (s *Server) Options() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.NumStreamWorkers(streamWorkers),
@@ -180,9 +178,6 @@ func (s *Server) Options() []grpc.ServerOption {
 		grpc.MaxRecvMsgSize(s.MaxMessageBytes()),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
-		grpc.MaxConcurrentStreams(math.MaxUint32),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Hour, Timeout: 20 * time.Second}),
 		grpc.ChainUnaryInterceptor(s.admitUnary),
 		grpc.ChainStreamInterceptor(s.requireLeaderStream, s.admitStream),
 	}
@@ -238,8 +233,11 @@ func (s *Server) fill(h *pb.ResponseHeader) {
 	}
 }
 
-func (s *Server) header() *pb.ResponseHeader {
-	h := &pb.ResponseHeader{}
+func (s *Server) header() *pb.ResponseHeader { return s.headerAt(0) }
+
+// headerAt returns a header with the given revision, or the current one for 0.
+func (s *Server) headerAt(revision int64) *pb.ResponseHeader {
+	h := &pb.ResponseHeader{Revision: revision}
 	s.fill(h)
 	return h
 }

@@ -264,10 +264,3 @@ func (ws *watchStream) notify() error {
 	}
 	return nil
 }
-
-// headerAt returns a header with the given revision, or the current one for 0.
-func (ws *watchStream) headerAt(revision int64) *pb.ResponseHeader {
-	h := &pb.ResponseHeader{Revision: revision}
-	ws.fill(h)
-	return h
-}

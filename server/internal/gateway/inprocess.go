@@ -47,7 +47,8 @@ func NewInProcess() *InProcess {
 	return p
 }
 
-func (p *InProcess) count(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func (p *InProcess) count(ctx context.Context, method string, req, reply any,
+	conn *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	p.calls.Add(1)
 	defer p.calls.Add(-1)
 	return call(ctx, method, req, reply, conn, opts...)

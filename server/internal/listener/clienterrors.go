@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,13 +43,17 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 	switch {
 	case errors.As(err, &plain):
 		e.plainToTLS.Do(func() {
-			e.log.Warn("a client connected without TLS, but this port requires TLS: use https:// in the client", "from", from, "addr", c.LocalAddr().String())
+			e.log.Warn("a client connected without TLS, but this port requires TLS: use https:// in the client",
+				"from", from, "addr", c.LocalAddr().String())
 		})
 		if isHTTP1(string(plain.RecordHeader[:])) {
-			_, _ = io.WriteString(secure.NetConn(), "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n"+SpeaksTLS+": use https://\n")
+			const header = "HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n"
+			_, _ = io.WriteString(secure.NetConn(), header+SpeaksTLS+": use https://\n")
 		}
 	case errors.As(err, &own):
-		e.failedHandshake.Do(func() { e.log.Error("clients can't connect: this server can't load its certificates", "err", own.error) })
+		e.failedHandshake.Do(func() {
+			e.log.Error("clients can't connect: this server can't load its certificates", "err", own.error)
+		})
 	default:
 		e.failedHandshake.Do(func() { e.log.Warn("a client's TLS handshake failed", "from", from, "err", err) })
 	}
@@ -59,16 +64,13 @@ func (e *clientErrors) handshakeFailed(c net.Conn, err error) {
 func (e *clientErrors) check(c net.Conn, read []byte) {
 	if TLSState(c) == nil && strings.HasPrefix(string(read), "\x16\x03") { // a TLS record with a handshake
 		e.tlsToPlain.Do(func() {
-			e.log.Warn("a client connected with TLS, but this port has no TLS: use http:// in the client, or give this server --tls-cert and --tls-key", "from", c.RemoteAddr().String(), "addr", c.LocalAddr().String())
+			e.log.Warn("a client connected with TLS, but this port has no TLS: use http:// in the client, "+
+				"or give this server --tls-cert and --tls-key", "from", c.RemoteAddr().String(), "addr", c.LocalAddr().String())
 		})
 	}
 }
 
 // isHTTP1 reports whether the first five bytes of a connection begin an HTTP/1 request.
 func isHTTP1(head string) bool {
-	switch head {
-	case "GET /", "HEAD ", "POST ", "PUT /", "DELET", "OPTIO":
-		return true
-	}
-	return false
+	return slices.Contains([]string{"GET /", "HEAD ", "POST ", "PUT /", "DELET", "OPTIO"}, head)
 }

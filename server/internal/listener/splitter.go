@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // preface is how every HTTP/2 connection begins. No HTTP/1 request begins like this.
@@ -50,25 +52,20 @@ type Splitter struct {
 	errors clientErrors
 	ports  []net.Listener
 
-	stop  chan struct{} // closed by Close
-	once  sync.Once
-	err   error          // of the first Close
+	stop  context.CancelFunc
 	group sync.WaitGroup // all goroutines
-
-	mu      sync.Mutex
-	sniffed map[net.Conn]struct{} // connections whose protocol is not known yet
 }
 
 // Split returns a Splitter that accepts connections from ports, which must not be empty.
 // Closing the Splitter closes the ports.
 func Split(cfg Config, ports ...net.Listener) *Splitter {
+	ctx, stop := context.WithCancel(context.Background())
 	s := &Splitter{
-		GRPC: newQueue(ports[0].Addr()), HTTP: newQueue(ports[0].Addr()),
-		cfg: cfg, errors: newClientErrors(cfg.Log), ports: ports,
-		stop: make(chan struct{}), sniffed: map[net.Conn]struct{}{},
+		GRPC: newQueue(ctx, ports[0].Addr()), HTTP: newQueue(ctx, ports[0].Addr()),
+		cfg: cfg, errors: newClientErrors(cfg.Log), ports: ports, stop: stop,
 	}
 	for _, p := range ports {
-		s.group.Go(func() { s.accept(p) })
+		s.group.Go(func() { s.accept(ctx, p) })
 	}
 	return s
 }
@@ -76,19 +73,9 @@ func Split(cfg Config, ports ...net.Listener) *Splitter {
 // Close stops accepting, closes the connections whose protocol is not known yet, and
 // waits for all goroutines. Connections that were passed on stay open.
 func (s *Splitter) Close() error {
-	s.once.Do(func() {
-		close(s.stop)
-		s.err = CloseAll(s.ports)
-		s.mu.Lock()
-		for c := range s.sniffed {
-			c.Close()
-		}
-		s.mu.Unlock()
-		_ = s.HTTP.Close()
-		_ = s.GRPC.Close()
-	})
-	s.group.Wait()
-	return s.err
+	s.stop()
+	defer s.group.Wait()
+	return CloseAll(s.ports)
 }
 
 // CloseAll closes listeners. It is not an error if one is closed already.
@@ -102,50 +89,27 @@ func CloseAll(ls []net.Listener) error {
 	return errors.Join(errs...)
 }
 
-func (s *Splitter) accept(port net.Listener) {
+func (s *Splitter) accept(ctx context.Context, port net.Listener) {
 	for {
 		c, err := port.Accept()
 		if err == nil {
-			s.group.Go(func() { s.sniff(c) })
+			s.group.Go(func() { s.sniff(ctx, c) })
 			continue
 		}
-		if errors.Is(err, net.ErrClosed) {
+		// Other errors probably mean that there are no file descriptors until some are closed.
+		if errors.Is(err, net.ErrClosed) || wait.Sleep(ctx, 50*time.Millisecond) != nil {
 			return
-		}
-		select { // probably out of file descriptors: wait until some are closed
-		case <-s.stop:
-			return
-		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
 
-func (s *Splitter) stopped() bool {
-	select {
-	case <-s.stop:
-		return true
-	default:
-		return false
-	}
-}
-
-// sniff finds out the protocol of a connection and passes the connection on.
-func (s *Splitter) sniff(c net.Conn) {
-	s.mu.Lock()
-	if s.stopped() { // Close may have closed the connections in the map already
-		s.mu.Unlock()
-		c.Close()
-		return
-	}
-	s.sniffed[c] = struct{}{}
-	s.mu.Unlock()
+// sniff finds out the protocol of a connection and passes the connection on. If ctx ends
+// first, it closes the connection.
+func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
+	keep := context.AfterFunc(ctx, func() { c.Close() })
 	out, to, err := s.identify(c)
-	s.mu.Lock()
-	delete(s.sniffed, c)
-	s.mu.Unlock()
 	switch {
-	case s.stopped():
-		c.Close()
+	case !keep():
 	case err != nil:
 		s.errors.handshakeFailed(c, err)
 		c.Close()
@@ -204,12 +168,14 @@ func readPreface(c net.Conn) (read []byte, isHTTP2 bool, err error) {
 type queue struct {
 	addr  net.Addr
 	conns chan net.Conn
-	stop  chan struct{}
-	once  sync.Once
+	stop  <-chan struct{}
+	close context.CancelFunc
 }
 
-func newQueue(addr net.Addr) *queue {
-	return &queue{addr: addr, conns: make(chan net.Conn), stop: make(chan struct{})}
+// newQueue returns a queue that is closed when ctx ends.
+func newQueue(ctx context.Context, addr net.Addr) *queue {
+	ctx, cancel := context.WithCancel(ctx)
+	return &queue{addr: addr, conns: make(chan net.Conn), stop: ctx.Done(), close: cancel}
 }
 
 // add waits until the connection is accepted. It closes the connection if q is closed.
@@ -233,7 +199,7 @@ func (q *queue) Accept() (net.Conn, error) {
 
 // Close implements net.Listener.
 func (q *queue) Close() error {
-	q.once.Do(func() { close(q.stop) })
+	q.close()
 	return nil
 }
 

@@ -48,8 +48,9 @@ func newCalls(add promauto.Factory, requests *prometheus.HistogramVec, extensive
 	}
 	c := &Calls{
 		methods: map[string]*method{}, requests: requests, readonlyTxns: outcomes(requests, "ReadonlyTxn"),
-		started:  counter("grpc_server_started_total", "Total number of RPCs started on the server.", labels...),
-		handled:  counter("grpc_server_handled_total", "Total number of RPCs completed on the server, regardless of success or failure.", append(labels, "grpc_code")...),
+		started: counter("grpc_server_started_total", "Total number of RPCs started on the server.", labels...),
+		handled: counter("grpc_server_handled_total",
+			"Total number of RPCs completed on the server, regardless of success or failure.", append(labels, "grpc_code")...),
 		received: counter("grpc_server_msg_received_total", "Total number of RPC stream messages received on the server.", labels...),
 		sent:     counter("grpc_server_msg_sent_total", "Total number of gRPC stream messages sent by the server.", labels...),
 	}
@@ -73,7 +74,8 @@ func (c *Calls) Register(g *grpc.Server, isReadonly func(*pb.TxnRequest) bool, s
 			labels := []string{kind(i), service, i.Name}
 			m := &method{
 				unary:   labels[0] == "unary",
-				started: c.started.WithLabelValues(labels...), received: c.received.WithLabelValues(labels...), sent: c.sent.WithLabelValues(labels...),
+				started: c.started.WithLabelValues(labels...), received: c.received.WithLabelValues(labels...),
+				sent: c.sent.WithLabelValues(labels...),
 			}
 			for code := range m.handled { // all from the start, as in etcd: so a first failure shows as an increase
 				m.handled[code] = c.handled.WithLabelValues(append(labels, codes.Code(code).String())...)

@@ -20,9 +20,8 @@ import (
 type Source struct {
 	Node      Node
 	Store     Store
-	Size      func() (total, used int64) // of the store, in bytes
-	Quota     int64                      // of the store, in bytes; 0 or less: none
-	GRPCBytes *listener.ByteCounts       // from and to gRPC clients
+	Quota     int64                // of the store, in bytes; 0 or less: none
+	GRPCBytes *listener.ByteCounts // from and to gRPC clients
 	Files     Files
 	Budget    *budget.Budget // the memory for responses
 
@@ -46,6 +45,7 @@ type Node interface {
 // Store has the methods of *kv.Store that the metrics use.
 type Store interface {
 	Revision() (current, compacted int64)
+	Size() (total, used int64)
 	Counts() kv.Counts
 	WatchStats() kv.WatchStats
 	Auth() *kv.Auth
@@ -80,20 +80,29 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	self, _ := st.Member(st.Self.ID)
 	leads := st.Leader != 0 && st.Leader == st.Self.ID
 
-	gauge("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", 1, "server_version", c.from.EtcdVersion)
-	gauge("etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", 1, "cluster_version", c.from.EtcdClusterVersion)
-	gauge("etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.", 1, "server_go_version", runtime.Version())
-	gauge("muster_version", "Which version of muster is running. 1 for the label 'version' with the current version.", 1, "version", c.from.MusterVersion)
-	gauge("etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", 1, "server_id", memberLabel(nil, st.Self.KnownAs()))
+	gauge("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", 1,
+		"server_version", c.from.EtcdVersion)
+	gauge("etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", 1,
+		"cluster_version", c.from.EtcdClusterVersion)
+	gauge("etcd_server_go_version",
+		"Which Go version server is running with. 1 for 'server_go_version' label with current version.", 1, "server_go_version",
+		runtime.Version())
+	gauge("muster_version", "Which version of muster is running. 1 for the label 'version' with the current version.", 1, "version",
+		c.from.MusterVersion)
+	gauge("etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", 1, "server_id",
+		memberLabel(nil, st.Self.KnownAs()))
 
 	counter("etcd_server_health_success", "The total number of successful health checks", c.HealthSuccesses.Load())
 	counter("etcd_server_health_failures", "The total number of failed health checks", c.HealthFailures.Load())
 	counter("etcd_server_proposals_failed_total", "The total number of failed proposals seen.", c.FailedProposals.Load())
 	counter("etcd_server_read_indexes_failed_total", "The total number of failed read indexes seen.", c.failedReadIndexes.Load())
-	counter("etcd_server_slow_read_indexes_total", "The total number of pending read indexes not in sync with leader's or timed out read index requests.", c.slowReadIndexes.Load())
-	counter("etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).", c.slowApplies.Load())
+	counter("etcd_server_slow_read_indexes_total",
+		"The total number of pending read indexes not in sync with leader's or timed out read index requests.", c.slowReadIndexes.Load())
+	counter("etcd_server_slow_apply_total", "The total number of slow apply requests (likely overloaded from slow disk).",
+		c.slowApplies.Load())
 	counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.", c.LeaderChanges.Load())
-	counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.", c.from.GRPCBytes.Received.Load())
+	counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.",
+		c.from.GRPCBytes.Received.Load())
 	counter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.", c.from.GRPCBytes.Sent.Load())
 
 	gauge("etcd_server_has_leader", "Whether or not a leader exists. 1 is existence, 0 is not.", flag(st.Leader != 0))
@@ -111,8 +120,10 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	gauge("muster_log_first_index", "The first index still in the log.", float64(st.First))
 	gauge("muster_log_last_index", "The last index in the log.", float64(st.Last))
 	gauge("muster_log_bytes", "Size of the log on disk in bytes.", float64(st.LogBytes))
-	gauge("muster_disk_stalled_seconds", "For how long writes to the log have not finished, or have taken too long; 0 when the disk works.", float64(self.DiskStalled)/1000)
-	gauge("muster_apply_stalled_seconds", "For how long the store has not finished a batch of commands; 0 when it works.", float64(self.ApplyStalled)/1000)
+	gauge("muster_disk_stalled_seconds",
+		"For how long writes to the log have not finished, or have taken too long; 0 when the disk works.", float64(self.DiskStalled)/1000)
+	gauge("muster_apply_stalled_seconds", "For how long the store has not finished a batch of commands; 0 when it works.",
+		float64(self.ApplyStalled)/1000)
 	gauge("muster_joint_configuration", "Whether a joint configuration is in force: 1, or 0.", flag(st.Joint))
 
 	c.collectStore(gauge, counter)
@@ -122,10 +133,14 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	gauge("muster_response_memory_used_bytes", "Memory that is reserved for large responses until they are sent.", float64(memory.Used))
 	gauge("muster_response_memory_waiting_requests", "Requests that wait for memory for their responses.", float64(memory.Requests))
 	counter("muster_response_memory_waits_total", "Times that a request had to wait for memory for its response.", memory.Waits)
-	add(prometheus.CounterValue, "muster_response_memory_wait_seconds_total", "Time that requests have waited for memory for their responses.", memory.Waited.Seconds(), nil)
-	counter("muster_stalled_connections_closed_total", "Connections that were closed because their clients did not read while other requests waited.", memory.Aborted)
-	gauge("muster_password_waiting_requests", "Requests that wait for a password to be hashed.", float64(c.from.WaitingForPasswords().Requests))
+	add(prometheus.CounterValue, "muster_response_memory_wait_seconds_total",
+		"Time that requests have waited for memory for their responses.", memory.Waited.Seconds(), nil)
+	counter("muster_stalled_connections_closed_total",
+		"Connections that were closed because their clients did not read while other requests waited.", memory.Aborted)
+	gauge("muster_password_waiting_requests", "Requests that wait for a password to be hashed.",
+		float64(c.from.WaitingForPasswords().Requests))
 
+	local := memberLabel(st, st.Self.ID)
 	voters, active, connected := 0, 0, 0
 	for _, m := range st.Members {
 		if m.Role == cluster.Voter {
@@ -134,7 +149,8 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 				active++
 			}
 		}
-		gauge("etcd_network_known_peers", "The current number of known peers.", 1, "Local", memberLabel(st, st.Self.ID), "Remote", memberLabel(st, m.ID)) // this member too, as in etcd
+		// As in etcd, this member counts too.
+		gauge("etcd_network_known_peers", "The current number of known peers.", 1, "Local", local, "Remote", memberLabel(st, m.ID))
 		if m.ID == st.Self.ID {
 			continue
 		}
@@ -144,22 +160,29 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		labels := []string{"id", m.ID.String(), "name", m.Name}
 		gauge("muster_peer_connected", "Whether messages can be sent to the member: 1, or 0.", flag(m.Connected), labels...)
 		if leads {
-			gauge("muster_peer_active", "Leader only: whether the member responds and, as a voter, makes progress: 1, or 0.", flag(m.Active), labels...)
-			gauge("muster_peer_lag_entries", "Leader only: committed log entries that are not known to be on the member's disk.", float64(st.Committed-min(m.Match, st.Committed)), labels...)
-			gauge("muster_peer_match_index", "Leader only: the last log index known to be on the member's disk.", float64(m.Match), labels...)
-			gauge("muster_peer_disk_stalled_seconds", "Leader only: for how long the disk of the member has been stalled; 0 when it works.", float64(m.DiskStalled)/1000, labels...)
+			gauge("muster_peer_active", "Leader only: whether the member responds and, as a voter, makes progress: 1, or 0.",
+				flag(m.Active), labels...)
+			gauge("muster_peer_lag_entries", "Leader only: committed log entries that are not known to be on the member's disk.",
+				float64(st.Committed-min(m.Match, st.Committed)), labels...)
+			gauge("muster_peer_match_index", "Leader only: the last log index known to be on the member's disk.", float64(m.Match),
+				labels...)
+			gauge("muster_peer_disk_stalled_seconds",
+				"Leader only: for how long the disk of the member has been stalled; 0 when it works.", float64(m.DiskStalled)/1000,
+				labels...)
 		}
 	}
 	gauge("muster_members", "Members of the cluster.", float64(len(st.Members)))
 	gauge("muster_voters", "Voting members of the cluster.", float64(voters))
 	if leads {
-		gauge("muster_voters_active", "Leader only: voters that have responded within an election timeout, including the leader.", float64(active))
+		gauge("muster_voters_active", "Leader only: voters that have responded within an election timeout, including the leader.",
+			float64(active))
 	}
 	gauge("muster_peers_connected", "Other members that messages can be sent to.", float64(connected))
 
 	for _, t := range c.from.Node.Traffic() {
 		id := memberLabel(st, t.ID)
-		gauge("etcd_network_active_peers", "The current number of active peer connections.", flag(t.Connected), "Local", memberLabel(st, st.Self.ID), "Remote", id)
+		gauge("etcd_network_active_peers", "The current number of active peer connections.", flag(t.Connected), "Local", local,
+			"Remote", id)
 		counter("etcd_network_peer_sent_bytes_total", "The total number of bytes sent to peers.", t.Sent, "To", id)
 		counter("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", t.Received, "From", id)
 		counter("etcd_network_peer_sent_failures_total", "The total number of send failures from peers.", t.Dropped, "To", id)
@@ -172,16 +195,17 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		reasons[r.Code]++
 		conflict = conflict || diagnose.IsConflict(r)
 	}
-	gauge("muster_cluster_conflict", "Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.", flag(conflict))
+	gauge("muster_cluster_conflict",
+		"Whether this node has met another cluster or restored snapshot with its cluster name: 1, or 0.", flag(conflict))
 	c.from.Gauges(gauge)
 	for code, n := range reasons {
 		gauge("muster_why", "Number of reasons with this code that `muster why` currently reports.", float64(n), "code", code)
 	}
 }
 
-func (c *collector) collectStore(gauge func(name, help string, value float64, labels ...string), counter func(name, help string, value uint64, labels ...string)) {
+func (c *collector) collectStore(gauge service.Gauge, counter func(name, help string, value uint64, labels ...string)) {
 	s := c.from.Store
-	total, used := c.from.Size()
+	total, used := s.Size()
 	gauge("etcd_mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.", float64(total))
 	gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Total size of the underlying database logically in use in bytes.", float64(used))
 	quota := float64(c.from.Quota)

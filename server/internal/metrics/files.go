@@ -55,7 +55,8 @@ func (f Files) read() (out []prometheus.Metric) {
 	}
 	for name, path := range f.Certificates {
 		if cert := firstCertificate(path); cert != nil {
-			gauge("muster_certificate_expiry_timestamp_seconds", "When the certificate that the flag names expires, as Unix time.", float64(cert.NotAfter.Unix()), prometheus.Labels{"flag": name})
+			gauge("muster_certificate_expiry_timestamp_seconds", "When the certificate that the flag names expires, as Unix time.",
+				float64(cert.NotAfter.Unix()), prometheus.Labels{"flag": name})
 		}
 	}
 	return out

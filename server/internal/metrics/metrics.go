@@ -33,7 +33,7 @@ type Metrics struct {
 	failedReadIndexes, slowReadIndexes atomic.Uint64
 	slowApplies                        atomic.Uint64
 
-	logSync, commit prometheus.Histogram
+	logSync, commit prometheus.Observer
 	roundTrip       *prometheus.HistogramVec
 	registry        *prometheus.Registry
 }
@@ -44,23 +44,28 @@ func New(extensive bool) *Metrics {
 	registry := prometheus.NewRegistry()
 	add := promauto.With(registry)
 	histogram := func(name, help string, first float64, buckets int, labels ...string) *prometheus.HistogramVec {
-		return add.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, buckets)}, labels)
+		bounds := prometheus.ExponentialBuckets(first, 2, buckets)
+		return add.NewHistogramVec(prometheus.HistogramOpts{Name: name, Help: help, Buckets: bounds}, labels)
 	}
 	ranges := histogram("etcd_server_range_duration_seconds", "The latency distributions of txn.Range", 0.0001, 20, "success")
-	requests := histogram("etcd_server_request_duration_seconds", "Response latency distribution in seconds for each type.", 0.001, 14, "type", "success")
+	requests := histogram("etcd_server_request_duration_seconds", "Response latency distribution in seconds for each type.",
+		0.001, 14, "type", "success")
 	return &Metrics{
-		registry:  registry,
-		Calls:     newCalls(add, requests, extensive),
-		Ranges:    outcomes(ranges),
-		logSync:   histogram("etcd_disk_wal_fsync_duration_seconds", "The latency distributions of fsync called by WAL.", 0.001, 14).WithLabelValues().(prometheus.Histogram),
-		commit:    histogram("etcd_disk_backend_commit_duration_seconds", "The latency distributions of commit called by backend.", 0.001, 14).WithLabelValues().(prometheus.Histogram),
+		registry: registry,
+		Calls:    newCalls(add, requests, extensive),
+		Ranges:   outcomes(ranges),
+		logSync: histogram("etcd_disk_wal_fsync_duration_seconds", "The latency distributions of fsync called by WAL.",
+			0.001, 14).WithLabelValues(),
+		commit: histogram("etcd_disk_backend_commit_duration_seconds", "The latency distributions of commit called by backend.",
+			0.001, 14).WithLabelValues(),
 		roundTrip: histogram("etcd_network_peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers", 0.0001, 16, "To"),
 	}
 }
 
 // Handler returns the handler of GET /metrics. It reads the state of the member from s.
 func (m *Metrics) Handler(s Source) http.Handler {
-	m.registry.MustRegister(&collector{m, s}, &fileCollector{Files: s.Files}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	m.registry.MustRegister(&collector{m, s}, &fileCollector{Files: s.Files}, collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
 }
 

@@ -47,7 +47,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.URL.Path = "/v3/" + rest
 	}
 	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
-		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\nDNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
+		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\n"+
+			"DNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
 		return
 	}
 	origin := r.Header.Get("Origin")
@@ -58,7 +59,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		advice = "a proxy in front of this member must pass the Host header on unchanged"
 	}
 	if protected != nil && fromOtherSite(protected, r) {
-		http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s), which is not allowed to make changes; %s.", origin, advice), http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s), "+
+			"which is not allowed to make changes; %s.", origin, advice), http.StatusForbidden)
 		return
 	}
 	if protected == nil && gateway.IsWebSocket(r) && fromOtherSite(http.NewCrossOriginProtection(), r) {
@@ -66,7 +68,8 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		// of any web site must not use the browser's cookies or certificate.
 		r.Header.Del("Cookie")
 		if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
-			http.Error(w, fmt.Sprintf("This WebSocket is opened by a page of another web site (%s), with the browser's client certificate. To allow that, add the site to --cors.", origin), http.StatusForbidden)
+			http.Error(w, fmt.Sprintf("This WebSocket is opened by a page of another web site (%s), "+
+				"with the browser's client certificate. To allow that, add the site to --cors.", origin), http.StatusForbidden)
 			return
 		}
 	}

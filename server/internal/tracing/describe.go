@@ -35,7 +35,8 @@ func describe(req any) (name string, attrs []attribute.KeyValue) {
 		if c := r.GetCreateRequest(); c != nil {
 			return "watch", []attribute.KeyValue{
 				text("key", c.GetKey()), text("range_end", c.GetRangeEnd()), attribute.Int64("start_rev", c.GetStartRevision()),
-				attribute.Bool("progress_notify", c.GetProgressNotify()), attribute.Bool("prev_kv", c.GetPrevKv()), attribute.Bool("fragment", c.GetFragment()),
+				attribute.Bool("progress_notify", c.GetProgressNotify()), attribute.Bool("prev_kv", c.GetPrevKv()),
+				attribute.Bool("fragment", c.GetFragment()),
 			}
 		}
 	}
@@ -67,7 +68,8 @@ func describeTxn(r *pb.TxnRequest) []attribute.KeyValue {
 	return []attribute.KeyValue{
 		text("compare_first_key", compared), text("success_first_key", firstKey),
 		attribute.String("success_first_type", firstType), attribute.Int64("success_first_lease", firstLease),
-		attribute.Int("compare_len", len(r.GetCompare())), attribute.Int("success_len", len(r.GetSuccess())), attribute.Int("failure_len", len(r.GetFailure())),
+		attribute.Int("compare_len", len(r.GetCompare())), attribute.Int("success_len", len(r.GetSuccess())),
+		attribute.Int("failure_len", len(r.GetFailure())),
 		attribute.Bool("read_only", !slices.ContainsFunc(r.GetSuccess(), writes) && !slices.ContainsFunc(r.GetFailure(), writes)),
 	}
 }
