@@ -205,7 +205,8 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 func (a *applier) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: a.baseRevision} }
 
 // latest returns the newest version of key, and whether the key exists. If whole is
-// false, the caller may use only the Meta field of the result.
+// false, the caller may use only the Meta field of the result. The sources are searched from
+// the newest to the oldest, and only a key that a.recent lacks is certain to be flushed.
 func (a *applier) latest(key []byte, whole bool) (mvcc.Change, bool, error) {
 	if whole || a.recent.Overflowed { // a partial batch did not fit into recent
 		return a.Lookup(key, math.MaxInt64, mvcc.Detail(whole))

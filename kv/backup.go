@@ -12,6 +12,8 @@ import (
 
 // Backup is a consistent snapshot of a store that can be read and saved elsewhere.
 // Until it is closed, it keeps tables on disk that the store has since replaced.
+//
+// Deprecated: Only muster itself can use its Image, which is of an internal type. Use [Export].
 type Backup struct {
 	*backup.Image
 	fs  vfs.FS
@@ -25,8 +27,8 @@ type Backup struct {
 // unfinished Apply call, which are removed when it is opened. The caller must close
 // the Backup.
 //
-// The backup has the format of release 0.1.0, which etcd's tools can't read. See
-// [Store.Export] for etcd's format.
+// Deprecated: Only muster itself can use the result: it has the format of release 0.1.0, which
+// etcd's tools can't read, and an internal type. Use [Store.Export].
 func (s *Store) Backup() (*Backup, error) {
 	if err := s.Prepare(); err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ import (
 // return them unchanged. Compare with [errors.Is].
 var (
 	ErrEmptyKey          = rpctypes.ErrGRPCEmptyKey          // the request has no key
-	ErrKeyNotFound       = rpctypes.ErrGRPCKeyNotFound       // ignore_value or ignore_lease for a key that does not exist; an empty operation in a transaction
+	ErrKeyNotFound       = rpctypes.ErrGRPCKeyNotFound       // ignore_value or ignore_lease for a missing key; an empty operation
 	ErrValueProvided     = rpctypes.ErrGRPCValueProvided     // ignore_value together with a value
 	ErrLeaseProvided     = rpctypes.ErrGRPCLeaseProvided     // ignore_lease together with a lease
 	ErrTooManyOps        = rpctypes.ErrGRPCTooManyOps        // more than MaxTxnOps operations in a transaction
@@ -39,9 +39,9 @@ var (
 	ErrAuthOldRevision      = rpctypes.ErrGRPCAuthOldRevision      // users or roles changed since the caller was authenticated
 	ErrAuthNotEnabled       = rpctypes.ErrGRPCAuthNotEnabled       // authentication is disabled, so no tokens are issued
 	ErrAuthFailed           = rpctypes.ErrGRPCAuthFailed           // wrong user name or password
-	ErrInvalidAuthMgmt      = rpctypes.ErrGRPCInvalidAuthMgmt      // the change would take away root's rights while authentication is enabled; the range of a permission is invalid
+	ErrInvalidAuthMgmt      = rpctypes.ErrGRPCInvalidAuthMgmt      // root would lose its rights; a permission has an invalid range
 	ErrRootUserNotExist     = rpctypes.ErrGRPCRootUserNotExist     // authentication can't be enabled without the user root
-	ErrRootRoleNotExist     = rpctypes.ErrGRPCRootRoleNotExist     // authentication can't be enabled unless the user root has the role root
+	ErrRootRoleNotExist     = rpctypes.ErrGRPCRootRoleNotExist     // authentication needs the user root to have the role root
 	ErrUserAlreadyExist     = rpctypes.ErrGRPCUserAlreadyExist     // a user with this name exists
 	ErrUserNotFound         = rpctypes.ErrGRPCUserNotFound         // the user does not exist
 	ErrRoleEmpty            = rpctypes.ErrGRPCRoleEmpty            // the role has no name
@@ -70,8 +70,8 @@ var (
 var (
 	ErrMigrating = status.Error(codes.FailedPrecondition, "muster: this cluster is read-only while it follows etcd in a migration: "+
 		"write to etcd, or run `muster migrate finish`")
-	ErrMigrationAborted = status.Error(codes.FailedPrecondition, "muster: this cluster is read-only because its migration from etcd was aborted: "+
-		"write to etcd, or continue with `muster migrate --from`")
+	ErrMigrationAborted = status.Error(codes.FailedPrecondition, "muster: this cluster is read-only because its migration from etcd "+
+		"was aborted: write to etcd, or continue with `muster migrate --from`")
 	ErrMigrationIncomplete = status.Error(codes.Unavailable, "muster: this cluster has not copied all data of etcd yet: "+
 		"`muster migrate status` shows the progress")
 )

@@ -34,6 +34,8 @@ func (e *Export) Close() error { return errors.Join(e.file.Close(), os.RemoveAll
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
 // remove it.
+//
+// Deprecated: Only muster itself can use it: it serves the server's migration. Use [os.MkdirTemp].
 func (s *Store) MkdirTemp() (string, error) {
 	parent := s.opt.TempDir
 	if parent == "" && s.opt.FS == engine.OS {
@@ -96,6 +98,7 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 		if exported, err = exportState(sn, st); err != nil {
 			return err
 		}
+		// The first pass only measures, so that an export that can't fit never fills the member's disk.
 		err := eachVersion(ctx, sn, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
 			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
 			return nil

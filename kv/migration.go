@@ -27,18 +27,23 @@ import (
 // above the current revision, where readers skip them as they skip partial batches, until
 // a command raises the revision.
 
-// EncodeMigration encodes a step of a migration as a command. It is for package server.
+// EncodeMigration encodes a step of a migration as a command.
+//
+// Deprecated: Only muster itself can use it: it takes an internal type.
 func EncodeMigration(step *migrationstate.Step) ([]byte, error) {
 	return step.Append([]byte{opMigration})
 }
 
 // Migration returns the state of the migration from etcd. It is never nil, and must not
-// be modified. It is for package server.
+// be modified.
+//
+// Deprecated: Only muster itself can use it: it returns an internal type.
 func (s *Store) Migration() *migrationstate.Record { return s.engine.State().Migration }
 
 // MigratedKeys calls visit with batches of all existing keys, including those that a
 // migration has not made visible yet. Each Change has only Key, ModRevision and Sub set.
-// The method is for package server.
+//
+// Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 	return s.read(func(v *query.View) error {
 		var batch []etcdsnap.Change
@@ -58,8 +63,9 @@ func (s *Store) MigratedKeys(visit func([]etcdsnap.Change) error) error {
 }
 
 // MigratedVersions calls visit with batches of all versions of keys that can be read at the
-// revisions from first to last. It returns [ErrCompacted] if first is compacted. The method
-// is for package server.
+// revisions from first to last. It returns [ErrCompacted] if first is compacted.
+//
+// Deprecated: Only muster itself can use it: visit takes an internal type.
 func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit func([]etcdsnap.Change) error) error {
 	return s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
 		if first < st.Compacted {
@@ -81,8 +87,9 @@ func (s *Store) MigratedVersions(ctx context.Context, first, last int64, visit f
 	})
 }
 
-// MigratedAuth returns all users and roles, sorted by name. They must not be modified. The
-// method is for package server.
+// MigratedAuth returns all users and roles, sorted by name. They must not be modified.
+//
+// Deprecated: Only muster itself can use it: it returns an internal type.
 func (s *Store) MigratedAuth() etcdsnap.Auth { return exportAuth(s.Auth()) }
 
 // checkMigration returns an error if a migration forbids the command. Alarms and logins

@@ -37,8 +37,8 @@ type ImageInfo struct {
 	Hash      KeysHash
 }
 
-// PrepareFounding prepares an extracted backup in dir as the initial state of a new
-// cluster. No other process may use dir. The leader's term in the lease records is
+// PrepareFounding prepares dir, which [Import] or [Store.Checkpoint] has written, as the initial state
+// of a new cluster. No other process may use dir. The leader's term in the lease records is
 // cleared, because the new cluster counts terms from the beginning.
 // PrepareFounding returns the log index at which the new cluster starts. All
 // changes are durable on return.
@@ -87,8 +87,8 @@ const maxBumpedRevision = math.MaxInt64 / 2
 // empty initial state of a cluster.
 const firstIndex = 2
 
-// InspectImage describes an extracted backup. It reads the whole backup and does
-// not modify it.
+// InspectImage describes the content of dir, which [Import] or [Store.Checkpoint] has written.
+// It reads all keys, and changes none.
 func InspectImage(ctx context.Context, fs vfs.FS, dir string) (info ImageInfo, err error) {
 	s := newTemporary(fs)
 	err = s.engine.WithSnapshot(dir, func(d *engine.Database) (err error) {

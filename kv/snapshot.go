@@ -10,7 +10,7 @@ func (s *Store) Prepare() error { return s.engine.Use(s.engine.Flush) }
 // links.
 func (s *Store) Checkpoint(dir string) error { return s.engine.Checkpoint(dir) }
 
-// Durable implements [statemachine.Machine].
+// Durable implements [statemachine.Machine]. It returns the applied index of the last flush.
 func (s *Store) Durable() (uint64, error) {
 	if err := s.engine.Failure(); err != nil {
 		return 0, err

@@ -18,9 +18,8 @@ var (
 	_ statemachine.Waiter   = (*Store)(nil)
 )
 
-// Store is the key-value store. The methods of [statemachine.Machine] except
-// Durable must be called by one goroutine at a time. All other methods may be
-// called by any goroutine at any time.
+// Store is the key-value store. A node calls Open, Apply, Checkpoint, Restore and Close, one
+// at a time. All other methods may be called by any goroutine at any time.
 type Store struct {
 	opt    Options
 	engine *engine.Engine

@@ -9,25 +9,47 @@ var ErrWatchExists = watch.ErrExists
 // WatchEventBytes is the approximate memory use of an event without its keys and values.
 const WatchEventBytes = watch.EventBytes
 
-type (
-	// Watches is a group of watches with one reader, such as the watches of one gRPC
-	// stream. The methods Add and Remove change the group. Next waits for the next
-	// [WatchBatch]; Poll, with Ready, returns it without waiting. PollWithin also lets the
-	// caller limit the memory of the batch.
-	Watches = watch.Group
+// Watches is a group of watches with one reader, such as the watches of one gRPC stream; see
+// [Store.NewWatches]. A slow reader needs no extra memory, and delays no writes. These methods
+// must not be called concurrently:
+//
+//	Add(id int64, spec WatchSpec) (revision int64, err error) // returns the current revision
+//	Remove(id int64) bool
+//	Has(id int64) bool
+//	Len() int
+//	Next(ctx context.Context) (*WatchBatch, error)   // waits for the next batch
+//	Poll() (batch *WatchBatch, more bool, err error) // doesn't wait; batch may be nil; if more, poll again
+//	Ready() <-chan struct{}                          // receives a value when Poll may have a batch again
+//	Progress(id int64) (revision int64, ok bool)     // if ok, all events up to revision are delivered
+//	ProgressAll() (revision int64, ok bool)          // the same for all watches
+//	PollWithin(fits func(bytes int) bool) (batch *WatchBatch, more bool, err error)
+//	Resume(ids []int64)
+//	Close()
+//
+// PollWithin is like Poll, but ends the batch before the revision for whose memory fits returns
+// false. If that is the first, the batch has Needs set, and its watches pause until Resume.
+type Watches = watch.Group
 
-	// WatchSpec selects the events that a watch receives: those of the keys from Key to
-	// End, from the revision From on, except puts if NoPut is set and deletes if NoDelete
-	// is set. PrevKV adds the previous version of each key.
-	WatchSpec = watch.Spec
+// WatchSpec selects the events that a watch receives. It has these fields:
+//
+//	Key, End        []byte // as key and range_end of a range request
+//	From            int64  // first revision to watch; 0: the one after the current revision
+//	NoPut, NoDelete bool   // exclude puts or deletes
+//	PrevKV          bool   // include the previous version of the key, unless it is compacted
+type WatchSpec = watch.Spec
 
-	// WatchBatch holds Events for the watches IDs. If Compacted is not 0, the watch was
-	// canceled because it needs history below this revision.
-	WatchBatch = watch.Batch
+// WatchBatch holds the next events of one or more watches. It has these fields:
+//
+//	IDs       []int64         // the watches that receive it
+//	Events    []*mvccpb.Event // in order; must not be modified
+//	Revision  int64           // for the header of a response
+//	Partial   bool            // the last revision continues in the next batch
+//	Compacted int64           // if not 0, the watch was canceled: it needs history below this revision
+//	Needs     int             // if not 0, the bytes that PollWithin was refused
+type WatchBatch = watch.Batch
 
-	// WatchStats are the numbers of groups and watches.
-	WatchStats = watch.Stats
-)
+// WatchStats has the int fields Groups, Watches, and Behind: the watches with undelivered events.
+type WatchStats = watch.Stats
 
 // NewWatches returns an empty group. The caller must close it.
 func (s *Store) NewWatches() *Watches { return s.hub.NewGroup() }

@@ -22,8 +22,8 @@ type Result any
 // Machine is a replicated state machine.
 //
 // One goroutine calls its methods: Open first, Close last, and in between
-// Apply, Checkpoint and Restore one at a time. Only Durable and, if
-// implemented, Prepare may be called concurrently. If the program reads the
+// Apply, Checkpoint and Restore one at a time. Durable and the methods of the
+// optional interfaces may be called concurrently. If the program reads the
 // state directly, the machine has to synchronise those reads with Apply.
 //
 // An error from any method except Open stops the node, because a command that
@@ -58,7 +58,8 @@ type Machine interface {
 	Restore(dir string, through uint64) error
 
 	// Durable returns the index up to which the state would survive a power
-	// failure.
+	// failure. A node never calls it: only snapshots decide how much of the log is
+	// kept. Package mustertest checks the result, and 0 is always valid.
 	Durable() (uint64, error)
 
 	Close() error

@@ -32,8 +32,7 @@ type Memory interface {
 
 // InMemory returns a [Machine] that keeps its state in m. It keeps nothing on
 // disk. After a restart, Open returns 0, and the state is rebuilt from the
-// newest snapshot and the log. Durable always returns 0, so the log is only
-// compacted after snapshots.
+// newest snapshot and the log.
 //
 // A checkpoint is one file: the bytes that m saved, with an index before and a
 // checksum after them, so that other or incomplete files are recognised.

@@ -70,7 +70,7 @@ func (h *Header) encode() ([]byte, error) {
 	out := make([]byte, 0, headLen+len(body))
 	out = append(out, magic...)
 	out = binary.LittleEndian.AppendUint32(out, uint32(len(body)))
-	out = binary.LittleEndian.AppendUint32(out, checksum(body))
+	out = binary.LittleEndian.AppendUint32(out, crc32.Checksum(body, castagnoli))
 	return append(out, body...), nil
 }
 
@@ -93,7 +93,7 @@ func readHeader(r io.Reader) (h Header, err error) {
 	if _, err := io.ReadFull(r, body); err != nil {
 		return h, cut(err, "in its header")
 	}
-	if checksum(body) != binary.LittleEndian.Uint32(head[len(magic)+4:]) {
+	if crc32.Checksum(body, castagnoli) != binary.LittleEndian.Uint32(head[len(magic)+4:]) {
 		return h, etcdsnap.Damaged("the checksum of its header does not match")
 	}
 	if err := json.Unmarshal(body, &h); err != nil {
@@ -120,6 +120,4 @@ func (h *Header) check() error {
 	return nil
 }
 
-func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
-
-func checksum(b []byte) uint32 { return crc32.Checksum(b, castagnoli()) }
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)

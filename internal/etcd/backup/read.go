@@ -61,7 +61,7 @@ func read(r io.Reader, create func(File) (io.WriteCloser, error)) (Header, error
 }
 
 func readFile(in io.Reader, f File, out io.Writer) error {
-	sum := crc32.New(castagnoli())
+	sum := crc32.New(castagnoli)
 	// The checksum comes first, because a vfs.File may change the buffer that it writes.
 	if _, err := io.CopyN(io.MultiWriter(sum, out), in, f.Size); err != nil {
 		return cut(err, "in "+f.Path)

@@ -87,7 +87,7 @@ func (i *Image) file(ctx context.Context, w io.Writer, f File, buf []byte) (err 
 		return err
 	}
 	defer func() { err = errors.Join(err, in.Close()) }()
-	sum := crc32.New(castagnoli())
+	sum := crc32.New(castagnoli)
 	for left := f.Size; left > 0; {
 		if err := ctx.Err(); err != nil {
 			return err

@@ -130,13 +130,8 @@ func (w *purgeWindow) delete() (err error) {
 	if err != nil {
 		return fmt.Errorf("find versions: %w", err)
 	}
-	defer func() {
-		err = cmp.Or(err, it.Close())
-		if w.batch != nil {
-			closeQuietly(w.batch)
-		}
-	}()
-	w.started = time.Now()
+	w.batch, w.started = w.p.database.DB.NewBatch(), time.Now()
+	defer func() { err = cmp.Or(err, it.Close(), w.batch.Close()) }()
 	maps.DeleteFunc(w.keys, func(_ string, k *purgeKey) bool { return k.created && k.newest == k.first }) // nothing to delete
 	for _, user := range slices.Sorted(maps.Keys(w.keys)) {
 		if err := w.removeVersions(it, []byte(user), w.keys[user]); err != nil {
@@ -159,7 +154,7 @@ func (w *purgeWindow) removeRecords() error {
 	if w.first == nil || end == nil || bytes.Compare(w.first, end) >= 0 {
 		return nil
 	}
-	return w.openBatch().DeleteRange(w.first, end, nil)
+	return w.batch.DeleteRange(w.first, end, nil)
 }
 
 // removeVersions deletes the versions of one key that can't be read any more, oldest
@@ -215,16 +210,9 @@ func (w *purgeWindow) findEarlier(it *pebble.Iterator, first mvcc.Revision) (ear
 	return earlier, it.Error()
 }
 
-func (w *purgeWindow) openBatch() *pebble.Batch {
-	if w.batch == nil {
-		w.batch = w.p.database.DB.NewBatch()
-	}
-	return w.batch
-}
-
 // remove deletes a version and its index entry, given the Pebble key of either.
 func (w *purgeWindow) remove(key []byte) error {
-	if err := w.p.database.deleteVersion(w.openBatch(), key); err != nil {
+	if err := w.p.database.deleteVersion(w.batch, key); err != nil {
 		return err
 	}
 	if w.batch.Len() < w.p.e.Purge.Batch {
@@ -235,7 +223,7 @@ func (w *purgeWindow) remove(key []byte) error {
 
 // flush writes the collected deletes to Pebble, then pauses to leave room for other work.
 func (w *purgeWindow) flush() error {
-	if w.batch == nil {
+	if w.batch.Empty() {
 		return nil
 	}
 	if step := w.p.e.Purge.BeforeBatch; step != nil {
@@ -250,7 +238,7 @@ func (w *purgeWindow) flush() error {
 		return fmt.Errorf("write: %w", err)
 	}
 	closeQuietly(w.batch)
-	w.batch = nil
+	w.batch = w.p.database.DB.NewBatch()
 	err := w.p.pause(time.Since(w.started))
 	w.started = time.Now()
 	return err

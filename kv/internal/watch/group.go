@@ -8,13 +8,13 @@ package watch
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
+	"github.com/musterhq/muster/kv/internal/engine"
 )
 
 // ErrExists is returned by [Group.Add] if the group already has a watch with this ID.
@@ -100,7 +100,30 @@ func (g *Group) Add(id int64, spec Spec) (revision int64, err error) {
 	if g.byID[id] != nil {
 		return 0, ErrExists
 	}
-	return g.hub.add(&watcher{Spec: spec, id: id, group: g})
+	h, w := g.hub, &watcher{Spec: spec, id: id, group: g}
+	db := h.engine.Live()
+	if db == nil {
+		return 0, engine.ErrClosed
+	}
+	revision = db.State.Load().Current
+	h.mu.Lock()
+	defer h.unlock()
+	if h.closed || g.closed {
+		return 0, engine.ErrClosed
+	}
+	if len(h.index.all) == 0 { // this is the first watch
+		h.tail.reset(h.queue.restart(true))
+	}
+	if w.next = w.From; w.next <= 0 {
+		w.next = revision + 1
+	}
+	g.byID[id] = w
+	h.index.add(w)
+	if w.next <= h.tail.last {
+		h.setBehind(w, true)
+		h.enqueue(w)
+	}
+	return revision, nil
 }
 
 // Remove cancels a watch and reports whether it existed.
@@ -112,7 +135,14 @@ func (g *Group) Remove(id int64) bool {
 	if g.partial.w == w {
 		g.partial = partialWatch{}
 	}
-	g.hub.remove(w)
+	h := g.hub
+	h.mu.Lock()
+	defer h.unlock()
+	w.removed = true
+	h.setBehind(w, false)
+	delete(g.byID, id)
+	h.index.remove(w)
+	h.stopIfUnused()
 	return true
 }
 
@@ -294,5 +324,3 @@ func (w *watcher) wants(key []byte, deleted bool) bool {
 	}
 	return keyrange.Of(w.Key, w.End).Contains(key)
 }
-
-func (w *watcher) String() string { return fmt.Sprintf("watch %d of %q", w.id, w.Key) }

@@ -171,46 +171,6 @@ func (h *Hub) unlock() {
 	}
 }
 
-// add registers w and returns the current revision.
-func (h *Hub) add(w *watcher) (revision int64, err error) {
-	db := h.engine.Live()
-	if db == nil {
-		return 0, engine.ErrClosed
-	}
-	revision = db.State.Load().Current
-	h.mu.Lock()
-	defer h.unlock()
-	if h.closed || w.group.closed {
-		return 0, engine.ErrClosed
-	}
-	if len(h.index.all) == 0 { // this is the first watch
-		h.tail.reset(h.queue.restart(true))
-	}
-	if w.next = w.From; w.next <= 0 {
-		w.next = revision + 1
-	}
-	w.group.byID[w.id] = w
-	h.index.add(w)
-	if w.next <= h.tail.last {
-		h.setBehind(w, true)
-		h.enqueue(w)
-	}
-	return revision, nil
-}
-
-func (h *Hub) remove(w *watcher) {
-	h.mu.Lock()
-	defer h.unlock()
-	if w.group.closed {
-		return
-	}
-	w.removed = true
-	h.setBehind(w, false)
-	delete(w.group.byID, w.id)
-	h.index.remove(w)
-	h.stopIfUnused()
-}
-
 // stopIfUnused stops the queueing of changes if there are no watches.
 func (h *Hub) stopIfUnused() {
 	if len(h.index.all) == 0 {
