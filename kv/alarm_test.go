@@ -75,7 +75,8 @@ type modelAlarm struct {
 // that not all requests are refused.
 func (r requests) alarm() *pb.AlarmRequest {
 	return &pb.AlarmRequest{
-		Action:   pick(r.Rand, pb.AlarmRequest_GET, pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_DEACTIVATE),
+		Action: pick(r.Rand, pb.AlarmRequest_GET, pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE,
+			pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_DEACTIVATE),
 		Alarm:    pick(r.Rand, pb.AlarmType_NOSPACE, pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT),
 		MemberID: 7,
 	}
@@ -156,7 +157,9 @@ func TestAlarmsForbidWrites(t *testing.T) {
 	expect(&pb.DeleteRangeRequest{Key: []byte("a")}, nil)
 	expect(&pb.CompactionRequest{Revision: 2}, nil)
 	raise(pb.AlarmType_CORRUPT, pb.AlarmRequest_ACTIVATE)
-	for _, req := range []proto.Message{put, nested, deletes, &pb.DeleteRangeRequest{Key: []byte("a")}, &pb.CompactionRequest{Revision: 3}} {
+	for _, req := range []proto.Message{
+		put, nested, deletes, &pb.DeleteRangeRequest{Key: []byte("a")}, &pb.CompactionRequest{Revision: 3},
+	} {
 		expect(req, ErrCorrupt)
 	}
 	d.expect(all(), "", false, 0) // reads are served

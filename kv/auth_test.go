@@ -221,7 +221,10 @@ func TestPermissionsAreCheckedOnApply(t *testing.T) {
 		{"write", d.callerNamed("ann"), put("a1"), nil},
 		{"put with read permission only", d.callerNamed("ann"), put("d"), ErrPermissionDenied},
 		{"put with prev_kv", d.callerNamed("ann"), &pb.PutRequest{Key: []byte("a1"), PrevKv: true}, nil},
-		{"put with prev_kv and write permission only", d.callerNamed("ann"), &pb.PutRequest{Key: []byte("w"), PrevKv: true}, ErrPermissionDenied},
+		{
+			"put with prev_kv and write permission only", d.callerNamed("ann"),
+			&pb.PutRequest{Key: []byte("w"), PrevKv: true}, ErrPermissionDenied,
+		},
 		{"put with a lease of permitted keys", d.callerNamed("ann"), &pb.PutRequest{Key: []byte("a2"), Lease: 7}, nil},
 		{"put with a lease of other keys", d.callerNamed("ann"), &pb.PutRequest{Key: []byte("a2"), Lease: 8}, ErrPermissionDenied},
 		{"put by root with a lease of other keys", d.callerNamed("root"), &pb.PutRequest{Key: []byte("x2"), Lease: 8}, nil},
@@ -230,12 +233,18 @@ func TestPermissionsAreCheckedOnApply(t *testing.T) {
 		{"revoke a lease of permitted keys", d.callerNamed("ann"), &pb.LeaseRevokeRequest{ID: 7}, nil},
 		{"delete a range covered by two permissions", d.callerNamed("ann"), del("a", "c"), nil},
 		{"delete a range that is not covered completely", d.callerNamed("ann"), del("a", "cc"), ErrPermissionDenied},
-		{"delete with prev_kv and write permission only", d.callerNamed("ann"), &pb.DeleteRangeRequest{Key: []byte("w"), PrevKv: true}, ErrPermissionDenied},
+		{
+			"delete with prev_kv and write permission only", d.callerNamed("ann"),
+			&pb.DeleteRangeRequest{Key: []byte("w"), PrevKv: true}, ErrPermissionDenied,
+		},
 		{"compare", d.callerNamed("ann"), &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("x")}}}, ErrPermissionDenied},
 		{"range in a txn", d.callerNamed("ann"), then(opPut(put("a")), opGet("x")), ErrPermissionDenied},
 		{"put in a txn", d.callerNamed("ann"), then(opPut(put("x"))), ErrPermissionDenied},
 		{"delete in a txn", d.callerNamed("ann"), then(opDel(del("a", "e"))), ErrPermissionDenied},
-		{"put in the branch that is not executed", d.callerNamed("ann"), &pb.TxnRequest{Failure: []*pb.RequestOp{opPut(put("x"))}}, ErrPermissionDenied},
+		{
+			"put in the branch that is not executed", d.callerNamed("ann"),
+			&pb.TxnRequest{Failure: []*pb.RequestOp{opPut(put("x"))}}, ErrPermissionDenied,
+		},
 		{"nested", d.callerNamed("ann"), then(opTxn(then(opPut(put("x"))))), ErrPermissionDenied},
 		{"transaction with all permissions", d.callerNamed("ann"), then(opPut(put("a")), opGet("d"), opDel(del("b", "c"))), nil},
 		{"add a user", d.callerNamed("ann"), &pb.AuthUserAddRequest{Name: "eve"}, ErrPermissionDenied},
@@ -278,7 +287,8 @@ func TestEveryCommandHasPermissionRule(t *testing.T) {
 	}
 	for op, cmd := range map[byte][]byte{
 		opPut: nil, opDeleteRange: nil, opTxn: encode(t, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("a")}}}),
-		opCompaction: nil, opLeaseGrant: nil, opLeaseRevoke: revoke, opLeaseCheckpoint: append([]byte{opLeaseCheckpoint}, make([]byte, 16)...), opAlarm: nil, opAuth: auth,
+		opCompaction: nil, opLeaseGrant: nil, opLeaseRevoke: revoke, opAlarm: nil, opAuth: auth,
+		opLeaseCheckpoint: append([]byte{opLeaseCheckpoint}, make([]byte, 16)...),
 	} {
 		if cmd == nil {
 			cmd = []byte{op}
@@ -312,7 +322,10 @@ func TestCallerFormat(t *testing.T) {
 			t.Errorf("%v was decoded as %v, %q, %v", c, got, inner, ok)
 		}
 	}
-	for _, bad := range []string{"", "\x05abc", "\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "\x01a", "\x01a\x01", string(EncodeAs(Caller{}, EncodeAs(Caller{}, cmd))[1:])} {
+	for _, bad := range []string{
+		"", "\x05abc", "\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff", "\x01a",
+		"\x01a\x01", string(EncodeAs(Caller{}, EncodeAs(Caller{}, cmd))[1:]),
+	} {
 		if _, _, ok := splitCaller(append([]byte{opAs}, bad...)); ok {
 			t.Errorf("%q was accepted as a command with a caller", bad)
 		}
@@ -380,7 +393,8 @@ func TestAuthSurvivesRestartAndRestore(t *testing.T) {
 	}
 	check := func(what string, a *Auth) {
 		t.Helper()
-		if !a.Enabled() || a.Revision() != 7 || !slices.Equal(a.Users(), []string{"ann", "root"}) || !slices.Equal(a.Roles(), []string{"r"}) {
+		if !a.Enabled() || a.Revision() != 7 || !slices.Equal(a.Users(), []string{"ann", "root"}) ||
+			!slices.Equal(a.Roles(), []string{"r"}) {
 			t.Errorf("%s: enabled %v at %d, users %v, roles %v", what, a.Enabled(), a.Revision(), a.Users(), a.Roles())
 		}
 		if err := a.MayRead(Caller{Name: "ann", Revision: 7}, []byte("k"), nil); err != nil {
@@ -469,7 +483,9 @@ func TestAuthIsPublishedWithKeys(t *testing.T) {
 			cmd = encode(t, req)
 		}
 		d.index++
-		entries = append(entries, statemachine.Entry{Index: d.index, Command: EncodeAs(Caller{Name: root.Name, Revision: root.Revision + uint64(i/2)}, cmd)})
+		entries = append(entries, statemachine.Entry{
+			Index: d.index, Command: EncodeAs(Caller{Name: root.Name, Revision: root.Revision + uint64(i/2)}, cmd),
+		})
 	}
 	_, err := d.Apply(d.index, entries)
 	must(t, err)

@@ -144,7 +144,8 @@ func TestAuthModel(t *testing.T) {
 						}
 						err := ask(who, []byte(key), []byte(end))
 						if err != nil && !errors.Is(err, ErrPermissionDenied) || (err == nil) != m.may(user, write, within) {
-							t.Fatalf("%s, write %v, [%s,%q): %v; the model returns %v for %v", user, write, key, end, err, m.may(user, write, within), m)
+							t.Fatalf("%s, write %v, [%s,%q): %v; the model returns %v for %v",
+								user, write, key, end, err, m.may(user, write, within), m)
 						}
 					}
 				}

@@ -61,7 +61,9 @@ func TestBackupUnderLoad(t *testing.T) {
 			default:
 			}
 			v := fmt.Append(nil, i)
-			cmd := encode(t, &pb.TxnRequest{Success: []*pb.RequestOp{putOp("a", string(v)), putOp("b", string(v)), putOp("c"+string(v), strings.Repeat("x", 500))}})
+			cmd := encode(t, &pb.TxnRequest{
+				Success: []*pb.RequestOp{putOp("a", string(v)), putOp("b", string(v)), putOp("c"+string(v), strings.Repeat("x", 500))},
+			})
 			d.index++
 			if _, err := d.Apply(d.index, []statemachine.Entry{{Index: d.index, Command: cmd}}); err != nil {
 				t.Error(err)

@@ -145,7 +145,9 @@ var large = []struct {
 		put.GetRequestPut().Lease = 8
 		return d.do(&pb.TxnRequest{Success: []*pb.RequestOp{
 			putOp("new", "1"), deleteOp("k/050", "k/150"), deleteOp("k/200", ""),
-			txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{deleteOp("k/100", "l"), {Request: &pb.RequestOp_RequestRange{RequestRange: all()}}}}),
+			txnOp(&pb.TxnRequest{
+				Success: []*pb.RequestOp{deleteOp("k/100", "l"), {Request: &pb.RequestOp_RequestRange{RequestRange: all()}}},
+			}),
 			deleteOp("k/010", "k/060"), put, putOp("k/1", "2"),
 		}})
 	}},
@@ -155,7 +157,9 @@ var large = []struct {
 // partial batches.
 func (d *driver) usePartialBatches(step func(bytes int) error) {
 	d.applier.recent.Limit = 50
-	d.applier.limits = batchLimits{firstBatch: 1000, laterBatches: 500, detachedKeys: 20, previousBytes: 1 << 20, uncheckedKeys: 32, afterBatch: step}
+	d.applier.limits = batchLimits{
+		firstBatch: 1000, laterBatches: 500, detachedKeys: 20, previousBytes: 1 << 20, uncheckedKeys: 32, afterBatch: step,
+	}
 }
 
 // TestPartialBatches checks that readers see the old state until a command with
@@ -386,7 +390,11 @@ func TestPreviousTooLarge(t *testing.T) {
 	}
 	for _, req := range []*pb.TxnRequest{
 		{Success: []*pb.RequestOp{op(del("k/100\x00", true))}},
-		{Success: []*pb.RequestOp{putOp("b", ""), op(del("k/050", true)), txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{op(del("k/051", true))}})}},
+		{
+			Success: []*pb.RequestOp{
+				putOp("b", ""), op(del("k/050", true)), txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{op(del("k/051", true))}}),
+			},
+		},
 	} {
 		for _, wanted := range []bool{true, false} {
 			d.index++
@@ -428,8 +436,14 @@ func TestRefusedBeforeFirstPartialBatch(t *testing.T) {
 	}
 	for _, ops := range [][]*pb.RequestOp{
 		{deleteOp("k/", "\x00"), ignoring("k/100")},
-		{txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{deleteOp("a", "\x00")}}), txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{ignoring("z")}})},
-		{putOp("k/100", ""), deleteOp("k/", "\x00"), txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{putOp("k/200", ""), ignoring("k/100")}})},
+		{
+			txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{deleteOp("a", "\x00")}}),
+			txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{ignoring("z")}}),
+		},
+		{
+			putOp("k/100", ""), deleteOp("k/", "\x00"),
+			txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{putOp("k/200", ""), ignoring("k/100")}}),
+		},
 	} {
 		if r := d.do(&pb.TxnRequest{Success: ops}); !errors.Is(r.Err, ErrKeyNotFound) {
 			t.Errorf("%v: %v", ops, r)
@@ -468,7 +482,8 @@ func TestIgnoreValueInPartialBatches(t *testing.T) {
 	}
 	_, err := d.Apply(d.index, batch)
 	must(t, err)
-	if kv := d.get(&pb.RangeRequest{Key: []byte("k")}).Kvs[0]; kv.Version != 21 || kv.ModRevision != 22 || len(kv.Value) != 5000 || batches < 19 {
+	if kv := d.get(&pb.RangeRequest{Key: []byte("k")}).Kvs[0]; kv.Version != 21 ||
+		kv.ModRevision != 22 || len(kv.Value) != 5000 || batches < 19 {
 		t.Errorf("version %d at %d, %d bytes, in %d partial batches", kv.Version, kv.ModRevision, len(kv.Value), batches)
 	}
 }

@@ -250,7 +250,8 @@ func TestFailedSyncStops(t *testing.T) {
 	for _, no := range []syscall.Errno{syscall.EIO, syscall.ENOSPC, syscall.ENOMEM} {
 		var fail atomic.Uintptr
 		d := openOn(t, failingDisk(&fail, func(op errorfs.Op) bool {
-			return strings.HasSuffix(op.Path, ".sst") && (op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo)
+			return strings.HasSuffix(op.Path, ".sst") &&
+				(op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo)
 		}))
 		d.put("a", "1")
 		fail.Store(uintptr(no))
@@ -331,7 +332,8 @@ func TestIndexAndDataAreDurableTogether(t *testing.T) {
 		r, err := after.Range(t.Context(), &pb.RangeRequest{Key: []byte("k")})
 		must(t, err)
 		if applied > 0 && string(r.Kvs[0].Value) != fmt.Sprintf("%3000d", applied) {
-			t.Fatalf("after a crash at entry %d the applied index is %d, but the value is that of entry %s", i+1, applied, strings.TrimSpace(string(r.Kvs[0].Value)))
+			t.Fatalf("after a crash at entry %d the applied index is %d, but the value is that of entry %s",
+				i+1, applied, strings.TrimSpace(string(r.Kvs[0].Value)))
 		}
 		held[applied] = true
 		must(t, after.Close())

@@ -61,7 +61,8 @@ func (w *world) checkEvents() {
 	from := int64(2)
 	if len(got) > 0 {
 		sub := 0
-		if _, err := fmt.Sscanf(got[0], "%d.%d", &from, &sub); err != nil || from > max(2, w.model.compacted) || sub > 0 && from == w.model.compacted {
+		if _, err := fmt.Sscanf(got[0], "%d.%d", &from, &sub); err != nil ||
+			from > max(2, w.model.compacted) || sub > 0 && from == w.model.compacted {
 			w.t.Fatalf("event log with compacted revision %d starts with %q: %v", w.model.compacted, got[0], err)
 		}
 		for part := fmt.Sprintf("%d.", from); sub > 0 && len(got) > 0 && strings.HasPrefix(got[0], part); {

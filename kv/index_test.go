@@ -41,7 +41,9 @@ func (d *driver) reopen(change func(*pebble.DB)) {
 	d.Helper()
 	must(d, d.Close())
 	if change != nil {
-		db, err := pebble.Open("kv/"+engine.FirstDB, &pebble.Options{FS: d.opt.FS, Comparer: mvcc.NewComparer(), DisableWAL: true, Logger: quietLog{pebble.DefaultLogger}})
+		db, err := pebble.Open("kv/"+engine.FirstDB, &pebble.Options{
+			FS: d.opt.FS, Comparer: mvcc.NewComparer(), DisableWAL: true, Logger: quietLog{pebble.DefaultLogger},
+		})
 		must(d, err)
 		change(db)
 		must(d, db.Flush())

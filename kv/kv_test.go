@@ -316,7 +316,9 @@ func TestReadTxn(t *testing.T) {
 	d.put("b", "2")
 	get := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("b")}}}
 	resp, err := d.ReadTxn(context.Background(), &pb.TxnRequest{
-		Compare: []*pb.Compare{{Key: []byte("a"), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{Version: 1}}},
+		Compare: []*pb.Compare{
+			{Key: []byte("a"), Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{Version: 1}},
+		},
 		Failure: []*pb.RequestOp{get, txnOp(&pb.TxnRequest{Success: []*pb.RequestOp{get}})},
 	})
 	must(t, err)

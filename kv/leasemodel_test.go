@@ -67,7 +67,9 @@ func (r requests) lease() proto.Message {
 	id := func() int64 { return pick(r.Rand, leaseIDs...) }
 	switch r.IntN(8) {
 	case 0, 1, 2, 3:
-		return &pb.LeaseGrantRequest{ID: pick(r.Rand, id(), id(), id(), 0), TTL: pick(r.Rand, 5, 1000, 0, int64(MaxLeaseTTL), MaxLeaseTTL+1)}
+		return &pb.LeaseGrantRequest{
+			ID: pick(r.Rand, id(), id(), id(), 0), TTL: pick(r.Rand, 5, 1000, 0, int64(MaxLeaseTTL), MaxLeaseTTL+1),
+		}
 	case 4, 5:
 		return &pb.LeaseRevokeRequest{ID: id()}
 	}

@@ -90,7 +90,9 @@ func (c *commander) plain() []byte {
 	case n < 78:
 		cmd = encode(c.t, c.alarm())
 	case n < 82: // so that not all requests are refused for long
-		cmd, err = EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pick(c.Rand, pb.AlarmType_CORRUPT, pb.AlarmType_NOSPACE)})
+		cmd, err = EncodeAlarm(&pb.AlarmRequest{
+			Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pick(c.Rand, pb.AlarmType_CORRUPT, pb.AlarmType_NOSPACE),
+		})
 	default:
 		cmd, err = EncodeAuth(c.authRequest())
 	}
@@ -119,7 +121,9 @@ func (c *commander) authRequest() proto.Message {
 	case 2:
 		return &pb.InternalAuthenticateRequest{Name: user, SimpleToken: "t"}
 	case 3:
-		return &pb.AuthUserAddRequest{Name: user, HashedPassword: pick(c.Rand, "eA==", "?", ""), Options: &authpb.UserAddOptions{NoPassword: c.IntN(3) == 0}}
+		return &pb.AuthUserAddRequest{
+			Name: user, HashedPassword: pick(c.Rand, "eA==", "?", ""), Options: &authpb.UserAddOptions{NoPassword: c.IntN(3) == 0},
+		}
 	case 4:
 		if c.IntN(3) > 0 {
 			user = "ann"
@@ -136,7 +140,9 @@ func (c *commander) authRequest() proto.Message {
 	case 11:
 		return &pb.AuthRoleDeleteRequest{Role: pick(c.Rand, role, "r1")}
 	case 12:
-		return &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{Key: c.key(), RangeEnd: c.end(), PermType: authpb.Permission_Type(c.IntN(4))}}
+		return &pb.AuthRoleGrantPermissionRequest{
+			Name: role, Perm: &authpb.Permission{Key: c.key(), RangeEnd: c.end(), PermType: authpb.Permission_Type(c.IntN(4))},
+		}
 	}
 	return &pb.AuthRoleRevokePermissionRequest{Role: role, Key: c.key(), RangeEnd: c.end()}
 }
@@ -145,7 +151,8 @@ func (c *commander) command() []byte {
 	for {
 		cmd := c.plain()
 		if c.IntN(3) > 0 {
-			cmd = EncodeAs(Caller{Name: pick(c.Rand, "root", "root", "root", "root", "ann", "bob", ""), Revision: c.auth.Revision() + uint64(c.IntN(4)) - 1}, cmd)
+			cmd = EncodeAs(Caller{Name: pick(c.Rand, "root", "root", "root", "root", "ann", "bob", ""),
+				Revision: c.auth.Revision() + uint64(c.IntN(4)) - 1}, cmd)
 		}
 		for c.IntN(12) == 0 && len(cmd) > 0 {
 			switch c.IntN(3) {

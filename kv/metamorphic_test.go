@@ -74,7 +74,10 @@ type logged struct {
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), disk: vfs.NewCrashableMem(), model: newModel(), dir: "kv", purgeBatches: make(chan struct{}, 1<<20)}
+	w := &world{
+		t: t, rnd: rand.New(rand.NewPCG(seed, 0)), disk: vfs.NewCrashableMem(),
+		model: newModel(), dir: "kv", purgeBatches: make(chan struct{}, 1<<20),
+	}
 	w.mkdir(w.dir)
 	w.open()
 	return w

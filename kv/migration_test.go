@@ -12,7 +12,12 @@ import (
 )
 
 func created(key string, revision int64, sub uint32) []etcdsnap.Change {
-	return []etcdsnap.Change{{Sub: sub, KeyValue: &mvccpb.KeyValue{Key: []byte(key), Value: []byte("v"), CreateRevision: revision, ModRevision: revision, Version: 1}}}
+	return []etcdsnap.Change{
+		{
+			Sub:      sub,
+			KeyValue: &mvccpb.KeyValue{Key: []byte(key), Value: []byte("v"), CreateRevision: revision, ModRevision: revision, Version: 1},
+		},
+	}
 }
 
 func (d *driver) step(step migrationstate.Step, want error) {

@@ -26,14 +26,15 @@ import (
 // purgeBatches allows it.
 func (w *world) store() *Store {
 	s := New(smallOptions(w.disk))
-	s.engine.Purge = engine.PurgeLimits{Window: 1 + w.rnd.IntN(4000), Batch: 1 + w.rnd.IntN(400), BeforeBatch: func(quit <-chan struct{}) error {
-		select {
-		case <-w.purgeBatches:
-			return nil
-		case <-quit:
-			return engine.ErrPurgeStopped
-		}
-	}}
+	s.engine.Purge = engine.PurgeLimits{Window: 1 + w.rnd.IntN(4000), Batch: 1 + w.rnd.IntN(400),
+		BeforeBatch: func(quit <-chan struct{}) error {
+			select {
+			case <-w.purgeBatches:
+				return nil
+			case <-quit:
+				return engine.ErrPurgeStopped
+			}
+		}}
 	rnd := rand.New(rand.NewPCG(w.index, 0))
 	s.engine.Purge.IndexStep = rnd.IntN(4000)
 	s.applier.summaryLimits = mvcc.SummaryLimits{

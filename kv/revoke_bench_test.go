@@ -35,7 +35,8 @@ func BenchmarkRevokeMany(b *testing.B) {
 				}
 				b.StopTimer()
 				b.ReportMetric(float64(peak())/(1<<20), "MiB-in-use")
-				if got, err := s.Range(b.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}); err != nil || got.Count != 0 {
+				count := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}
+				if got, err := s.Range(b.Context(), count); err != nil || got.Count != 0 {
 					b.Fatal(got, err)
 				}
 				if err := s.Close(); err != nil {
@@ -64,7 +65,9 @@ func storeWithLeases(b *testing.B, leases, keys int) (s *Store, index uint64) {
 		}
 		batch := []statemachine.Entry{{Index: index, Command: cmd}}
 		for i := range keys {
-			cmd, err := EncodePut(&pb.PutRequest{Key: fmt.Appendf(nil, "/bench/%016d/%d", i, lease), Lease: lease, Value: make([]byte, 100)})
+			cmd, err := EncodePut(&pb.PutRequest{
+				Key: fmt.Appendf(nil, "/bench/%016d/%d", i, lease), Lease: lease, Value: make([]byte, 100),
+			})
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -110,12 +110,14 @@ func TestRangeStreamEnds(t *testing.T) {
 	}
 	enough := errors.New("enough")
 	parts := 0
-	if err := d.RangeStream(t.Context(), all(), 1, func(*pb.RangeResponse) error { parts++; return enough }); !errors.Is(err, enough) || parts != 1 {
+	stop := func(*pb.RangeResponse) error { parts++; return enough }
+	if err := d.RangeStream(t.Context(), all(), 1, stop); !errors.Is(err, enough) || parts != 1 {
 		t.Errorf("after an error of the receiver: %v, %d parts", err, parts)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	parts = 0
-	if err := d.RangeStream(ctx, all(), 1, func(*pb.RangeResponse) error { parts++; cancel(); return nil }); !errors.Is(err, context.Canceled) || parts != 1 {
+	stop = func(*pb.RangeResponse) error { parts++; cancel(); return nil }
+	if err := d.RangeStream(ctx, all(), 1, stop); !errors.Is(err, context.Canceled) || parts != 1 {
 		t.Errorf("canceled: %v after %d parts", err, parts)
 	}
 	for rev, want := range map[int64]error{2: ErrCompacted, 99: ErrFutureRev} {

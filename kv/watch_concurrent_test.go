@@ -30,7 +30,9 @@ func TestWatchDuringWrites(t *testing.T) {
 	rnd := newRand(6)
 	for i := int64(2); i <= last; i++ {
 		d.randomBatchLimits(rnd)
-		d.do(&pb.TxnRequest{Success: []*pb.RequestOp{deleteOp("c", "d"), putOp("c", ""), putOp("a", fmt.Sprint(i)), putOp("b", fmt.Sprint(i))}})
+		d.do(&pb.TxnRequest{
+			Success: []*pb.RequestOp{deleteOp("c", "d"), putOp("c", ""), putOp("a", fmt.Sprint(i)), putOp("b", fmt.Sprint(i))},
+		})
 		if i%200 == 0 {
 			dir := fmt.Sprint("image-", i)
 			must(t, d.opt.FS.MkdirAll(dir, 0o755))

@@ -45,7 +45,8 @@ func newWatchWorld(t *testing.T, seed uint64) *watchWorld {
 
 func (w *watchWorld) limits() watch.Limits {
 	return watch.Limits{
-		Queue: pick(w.rnd, 0, 600, 2000, 16<<20), Tail: pick(w.rnd, 0, 600, 2000, 16<<20), Inline: pick(w.rnd, 0, 2000), Due: pick(w.rnd, 1, 3, 64),
+		Queue: pick(w.rnd, 0, 600, 2000, 16<<20), Tail: pick(w.rnd, 0, 600, 2000, 16<<20),
+		Inline: pick(w.rnd, 0, 2000), Due: pick(w.rnd, 1, 3, 64),
 		Shared:    pick(w.rnd, 1, 2, 64),
 		Revisions: pick(w.rnd, 1, 3, 1000), Bytes: pick(w.rnd, 1, 300, 1<<20), Events: pick(w.rnd, 1, 7, 20_000),
 		Split: pick(w.rnd, 150, 700, 16<<20)}
@@ -143,7 +144,8 @@ func (w *watchWorld) checkOne(group int, id int64, b *WatchBatch) {
 		want = want[:len(b.Events)]
 	}
 	if len(b.Events) != len(want) || b.Revision < last || b.Revision > w.model.rev {
-		w.t.Fatalf("watch %+v at %d: got %d events up to %d, header %d; want %d\n%v\n%v", c, w.model.rev, len(b.Events), last, b.Revision, len(want), b.Events, want)
+		w.t.Fatalf("watch %+v at %d: got %d events up to %d, header %d; want %d\n%v\n%v",
+			c, w.model.rev, len(b.Events), last, b.Revision, len(want), b.Events, want)
 	}
 	for i, e := range b.Events {
 		w.checkEvent(c, e, want[i])
@@ -181,7 +183,8 @@ func (w *watchWorld) checkEvent(c *modelWatch, got *mvccpb.Event, e modelEvent) 
 	if e.kv == nil {
 		want = &mvccpb.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(e.key), ModRevision: e.main}}
 	}
-	if kvs := w.model.live([]byte(e.key), nil, e.main-1); c.spec.PrevKV && len(kvs) == 1 && !(e.kv != nil && e.kv.CreateRevision == e.main) {
+	if kvs := w.model.live([]byte(e.key), nil, e.main-1); c.spec.PrevKV && len(kvs) == 1 &&
+		!(e.kv != nil && e.kv.CreateRevision == e.main) {
 		if e.main-1 >= w.model.compacted {
 			want.PrevKv = kvs[0]
 		}

@@ -19,7 +19,8 @@ func TestWatchesShareBatches(t *testing.T) {
 	defer g.Close()
 	all := WatchSpec{Key: []byte{0}, End: []byte{0}}
 	for i, spec := range []WatchSpec{
-		all, all, {Key: all.Key, End: all.End, NoPut: true}, {Key: all.Key, End: all.End, NoDelete: true}, all, {Key: []byte("a")}, {Key: []byte("a")},
+		all, all, {Key: all.Key, End: all.End, NoPut: true}, {Key: all.Key, End: all.End, NoDelete: true},
+		all, {Key: []byte("a")}, {Key: []byte("a")},
 	} {
 		_, err := g.Add(int64(i), spec)
 		must(t, err)

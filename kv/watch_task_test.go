@@ -71,7 +71,8 @@ func TestDividedRevisionBoundsBatches(t *testing.T) {
 			}
 			size := 0
 			for _, e := range b.Events {
-				if want := fmt.Sprintf("k/%03d", n); string(e.Kv.Key) != want || e.Kv.ModRevision != rev+1 || prev != (len(e.PrevKv.GetValue()) == 500) {
+				if want := fmt.Sprintf("k/%03d", n); string(e.Kv.Key) != want || e.Kv.ModRevision != rev+1 ||
+					prev != (len(e.PrevKv.GetValue()) == 500) {
 					t.Fatalf("event %d: %v", n, e)
 				}
 				size += len(e.Kv.Key) + watch.EventBytes + len(e.PrevKv.GetKey()) + len(e.PrevKv.GetValue())

@@ -44,15 +44,18 @@ DIR must be missing or empty. If the command is interrupted, delete DIR and repe
 		Args: wantArgs(1, 1),
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&dir, "data-dir", "", "data directory to create (default: NAME.muster, or NAME.etcd if --initial-cluster lists several members)")
+	flags.StringVar(&dir, "data-dir", "",
+		"data directory to create (default: NAME.muster, or NAME.etcd if --initial-cluster lists several members)")
 	flags.StringVar(&opt.Name, "name", "", "name of the member (default: the host name)")
 	flags.StringVar(&opt.Cluster, "cluster", "muster", "name of the new cluster")
 	flags.Int64Var(&opt.BumpRevision, "bump-revision", 0, "number to add to the revision of the store")
 	flags.BoolVar(&opt.MarkCompacted, "mark-compacted", false, "mark all history as compacted, which ends the watches of old clients")
-	flags.BoolVar(&opt.SkipHashCheck, "skip-hash-check", false, "don't verify the checksum; needed for a file from etcd's data directory, which has none")
+	flags.BoolVar(&opt.SkipHashCheck, "skip-hash-check", false,
+		"don't verify the checksum; needed for a file from etcd's data directory, which has none")
 	out := a.newOutput(flags)
 	flags.Int64Var(&opt.BumpRevision, "revision-bump", 0, "")
-	flags.StringVar(&initialCluster, "initial-cluster", "", "all members as NAME=URL,... as for etcdutl; they are the seeds if the node is started without any")
+	flags.StringVar(&initialCluster, "initial-cluster", "",
+		"all members as NAME=URL,... as for etcdutl; they are the seeds if the node is started without any")
 	flags.StringVar(&token, "initial-cluster-token", "", "")
 	flags.String("initial-advertise-peer-urls", "", "")
 	for _, name := range []string{"revision-bump", "initial-cluster-token", "initial-advertise-peer-urls"} {

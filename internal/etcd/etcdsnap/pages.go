@@ -111,7 +111,8 @@ func validLeaf(page []byte, ofBuckets bool) bool {
 			return false
 		}
 		value := element[start : start+field(3)]
-		if ofBuckets && (len(value) < bucketHeaderLen || binary.NativeEndian.Uint64(value) == 0 && !validLeaf(value[bucketHeaderLen:], false)) {
+		if ofBuckets && (len(value) < bucketHeaderLen ||
+			binary.NativeEndian.Uint64(value) == 0 && !validLeaf(value[bucketHeaderLen:], false)) {
 			return false
 		}
 	}

@@ -126,7 +126,10 @@ func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
 // write creates all buckets of a snapshot and stores st in them. The bucket "key" stays
 // empty.
 func (st State) write(tx *bolt.Tx) (err error) {
-	for _, name := range []string{keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket, "cluster", "members", "members_removed"} {
+	for _, name := range []string{
+		keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket,
+		"cluster", "members", "members_removed",
+	} {
 		if _, err := tx.CreateBucket([]byte(name)); err != nil {
 			return err
 		}

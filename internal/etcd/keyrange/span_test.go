@@ -71,7 +71,8 @@ func TestSpans(t *testing.T) {
 			}
 		}
 	}
-	set := Spans{}.With(Of([]byte("k"), []byte{0}), Of([]byte("c"), []byte("e")), Of([]byte("m"), nil), Of([]byte("a"), []byte("c")), Of([]byte("z"), []byte("y")))
+	set := Spans{}.With(Of([]byte("k"), []byte{0}), Of([]byte("c"), []byte("e")), Of([]byte("m"), nil),
+		Of([]byte("a"), []byte("c")), Of([]byte("z"), []byte("y")))
 	if len(set) != 2 {
 		t.Errorf("spans that touch were not merged: %v", set)
 	}

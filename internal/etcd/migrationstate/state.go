@@ -168,7 +168,8 @@ func Decode(b []byte) (*Step, error) {
 		sub, n := protowire.ConsumeVarint(b)
 		encoded, m := protowire.ConsumeBytes(b[max(n, 0):])
 		c := etcdsnap.Change{KeyValue: &mvccpb.KeyValue{}, Sub: uint32(sub)}
-		if n < 0 || m < 0 || sub >= math.MaxUint32 || proto.Unmarshal(encoded, c.KeyValue) != nil || !c.Valid() || !last.Less(c.Position()) {
+		if n < 0 || m < 0 || sub >= math.MaxUint32 || proto.Unmarshal(encoded, c.KeyValue) != nil ||
+			!c.Valid() || !last.Less(c.Position()) {
 			return nil, errInvalid
 		}
 		s.Changes, b, last = append(s.Changes, c), b[n+m:], c.Position()

@@ -30,19 +30,19 @@ type Record struct{ Key, Value []byte } // Value is nil if the record was delete
 // Apply executes a request that changes users or roles, enables or disables
 // authentication, or issues a token, with etcd's rules. index is the request's log index,
 // and h the header for the response. Apply returns the new state, which is s if nothing
-// has changed, and the changed records. If the request is refused, it returns a gRPC
-// error.
+// has changed, the changed records, and the response. If the request is refused, it returns
+// a gRPC error.
 //
 // Every change of users or roles increases the revision. A request that changes nothing
 // does not.
-func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (next *State, changed []Record, resp proto.Message, err error) {
+func (s *State) Apply(req proto.Message, index uint64, h *pb.ResponseHeader) (*State, []Record, proto.Message, error) {
 	if r, ok := req.(*pb.InternalAuthenticateRequest); ok {
 		token, err := s.authenticate(r, index)
 		return s, nil, &pb.AuthenticateResponse{Header: h, Token: token}, err
 	}
 	e := edit{State: *s}
 	e.users, e.roles = maps.Clone(s.users), maps.Clone(s.roles)
-	resp, err = e.run(req, h)
+	resp, err := e.run(req, h)
 	if err != nil || len(e.records) == 0 && e.enabled == s.enabled {
 		return s, nil, resp, err
 	}

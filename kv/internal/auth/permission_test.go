@@ -20,7 +20,9 @@ func newState(t *testing.T) *State {
 		&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
 		&pb.AuthUserAddRequest{Name: "ann", HashedPassword: "eA=="},
 		&pb.AuthRoleAddRequest{Name: "ab"},
-		&pb.AuthRoleGrantPermissionRequest{Name: "ab", Perm: &authpb.Permission{Key: []byte("a"), RangeEnd: []byte("c"), PermType: authpb.READWRITE}},
+		&pb.AuthRoleGrantPermissionRequest{
+			Name: "ab", Perm: &authpb.Permission{Key: []byte("a"), RangeEnd: []byte("c"), PermType: authpb.READWRITE},
+		},
 		&pb.AuthUserGrantRoleRequest{User: "ann", Role: "ab"},
 		&pb.AuthEnableRequest{},
 	} {
@@ -80,7 +82,8 @@ func TestLoad(t *testing.T) {
 		}
 		return nil
 	})
-	if role, _ := loaded.Role("ab"); err != nil || !loaded.Enabled() || loaded.Revision() != s.Revision()+1 || len(role.GetKeyPermission()) != 0 {
+	if role, _ := loaded.Role("ab"); err != nil || !loaded.Enabled() ||
+		loaded.Revision() != s.Revision()+1 || len(role.GetKeyPermission()) != 0 {
 		t.Errorf("enabled %v, revision %d, role %v: %v", loaded.Enabled(), loaded.Revision(), role, err)
 	}
 }

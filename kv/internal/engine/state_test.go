@@ -14,7 +14,10 @@ func TestFormats(t *testing.T) {
 	for _, tt := range []struct {
 		format byte
 		says   string
-	}{{oldFormat, ""}, {stateFormat, ""}, {unfinishedFormat, ""}, {unfinishedFormat + 1, "run the version that wrote it"}, {0, "run the version that wrote it"}} {
+	}{
+		{oldFormat, ""}, {stateFormat, ""}, {unfinishedFormat, ""},
+		{unfinishedFormat + 1, "run the version that wrote it"}, {0, "run the version that wrote it"},
+	} {
 		b := want.Append(nil)
 		b[0] = tt.format
 		got, err := decodeState(b)

@@ -104,7 +104,10 @@ func TestGolden(t *testing.T) {
 		got  []byte
 		want string
 	}{
-		{"version", versionKey([]byte("a\x00\x01b"), Revision{7, 3}), "6b" + "61" + "0101" + "0102" + "62" + "00" + "fffffffffffffff8" + "fffffffc"},
+		{
+			"version", versionKey([]byte("a\x00\x01b"), Revision{7, 3}),
+			"6b" + "61" + "0101" + "0102" + "62" + "00" + "fffffffffffffff8" + "fffffffc",
+		},
 		{"meta", meta, "aa02" + "05" + "8001"},
 		{"event key", AppendEventKey(nil, Revision{7, 3}), "65" + "0000000000000007" + "00000003"},
 		{"event record", record, "01" + "00" + "04" + "61" + "02" + "09" + "6263" + "00" + "06" + "64"},

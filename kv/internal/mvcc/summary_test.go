@@ -28,7 +28,9 @@ type quiet struct{ pebble.Logger }
 func (quiet) Infof(string, ...any) {}
 
 func newHistory(t *testing.T, limits SummaryLimits) *history {
-	db, err := pebble.Open("", &pebble.Options{FS: vfs.NewMem(), Comparer: NewComparer(), DisableWAL: true, Logger: quiet{pebble.DefaultLogger}})
+	db, err := pebble.Open("", &pebble.Options{
+		FS: vfs.NewMem(), Comparer: NewComparer(), DisableWAL: true, Logger: quiet{pebble.DefaultLogger},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +68,8 @@ func TestSummaryNeverChangesAResult(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(seed, 0))
 			limits := SummaryLimits{
-				Bytes: 300 << rnd.IntN(8), Segment: 2 + rnd.IntN(20), Least: 1 + rnd.IntN(4), Listed: 2 + rnd.IntN(10), Sparse: 1 + rnd.IntN(3),
+				Bytes: 300 << rnd.IntN(8), Segment: 2 + rnd.IntN(20), Least: 1 + rnd.IntN(4),
+				Listed: 2 + rnd.IntN(10), Sparse: 1 + rnd.IntN(3),
 			}
 			h := newHistory(t, limits)
 			key := func() string { return fmt.Sprintf("%c\x00%c", rnd.IntN(12), rnd.IntN(12)) }

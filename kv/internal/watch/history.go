@@ -215,7 +215,8 @@ func (r *historyReader) endOfChunk(c *chunk, n int) (more bool) {
 	r.scanned += len(c.events) - n
 	// End the result only at a revision boundary, and only after it covers at least one
 	// revision.
-	if k := len(r.events); !r.full() || c.next.Main <= r.from.Main || k > 0 && r.events[k-1].Main == c.next.Main || c.next.Main > r.through {
+	k := len(r.events)
+	if !r.full() || c.next.Main <= r.from.Main || k > 0 && r.events[k-1].Main == c.next.Main || c.next.Main > r.through {
 		return true
 	}
 	r.through = c.next.Main - 1
@@ -277,7 +278,8 @@ func (r *historyReader) loadVersion(e *mvcc.Event) (*event, error) {
 		// A missing version means damage. A purge keeps the revision of the
 		// compaction itself, and waits for readers that started before the
 		// compaction.
-		return nil, fmt.Errorf("damaged store: the event log lists a put of key %q at revision %d, but the version is missing", e.Key, e.Main)
+		return nil, fmt.Errorf("damaged store: the event log lists a put of key %q at revision %d, but the version is missing",
+			e.Key, e.Main)
 	}
 	found.Value, found.Meta = bytes.Clone(c.Value), c.Meta
 	return found, nil

@@ -18,7 +18,9 @@ func TestBatchesWithinALimitHoldAllEvents(t *testing.T) {
 		s.Limits.Tail, s.Limits.Split, s.Limits.Due = 1<<rnd.IntN(18), 3000<<rnd.IntN(4), 2<<rnd.IntN(5)
 		free, limited := &recorder{Group: s.NewGroup()}, &recorder{Group: s.NewGroup()}
 		all := Spec{Key: []byte("a"), End: []byte("z")}
-		for id, spec := range []Spec{all, all, {Key: all.Key, End: all.End, PrevKV: true}, {Key: []byte("c"), PrevKV: true}, {Key: []byte("d")}} {
+		for id, spec := range []Spec{
+			all, all, {Key: all.Key, End: all.End, PrevKV: true}, {Key: []byte("c"), PrevKV: true}, {Key: []byte("d")},
+		} {
 			for _, g := range []*recorder{free, limited} {
 				_, err := g.Add(int64(id), spec)
 				must(t, err)
@@ -27,7 +29,9 @@ func TestBatchesWithinALimitHoldAllEvents(t *testing.T) {
 		for range 60 {
 			var changes []mvcc.Change
 			for _, k := range rnd.Perm(12)[:1+rnd.IntN(1+rnd.IntN(12))] {
-				changes = append(changes, mvcc.Change{Key: []byte{'a' + byte(k)}, Value: make([]byte, rnd.IntN(900)), Meta: mvcc.Meta{Create: 1, Version: 1}})
+				changes = append(changes, mvcc.Change{
+					Key: []byte{'a' + byte(k)}, Value: make([]byte, rnd.IntN(900)), Meta: mvcc.Meta{Create: 1, Version: 1},
+				})
 			}
 			s.write(changes...)
 			for range rnd.IntN(8) {

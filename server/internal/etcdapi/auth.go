@@ -136,7 +136,9 @@ func (s *authService) UserDelete(ctx context.Context, r *pb.AuthUserDeleteReques
 
 // UserChangePassword implements etcd's Auth.UserChangePassword. As in etcd, the
 // request may contain a hash instead of a password.
-func (s *authService) UserChangePassword(ctx context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
+func (s *authService) UserChangePassword(
+	ctx context.Context, r *pb.AuthUserChangePasswordRequest,
+) (*pb.AuthUserChangePasswordResponse, error) {
 	hashed := &pb.AuthUserChangePasswordRequest{Name: r.GetName(), HashedPassword: r.GetHashedPassword()}
 	if r.GetPassword() != "" {
 		var err error
@@ -191,10 +193,14 @@ func (s *authService) RoleDelete(ctx context.Context, r *pb.AuthRoleDeleteReques
 	return changeAuth[*pb.AuthRoleDeleteResponse](ctx, s, r)
 }
 
-func (s *authService) RoleGrantPermission(ctx context.Context, r *pb.AuthRoleGrantPermissionRequest) (*pb.AuthRoleGrantPermissionResponse, error) {
+func (s *authService) RoleGrantPermission(
+	ctx context.Context, r *pb.AuthRoleGrantPermissionRequest,
+) (*pb.AuthRoleGrantPermissionResponse, error) {
 	return changeAuth[*pb.AuthRoleGrantPermissionResponse](ctx, s, r)
 }
 
-func (s *authService) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
+func (s *authService) RoleRevokePermission(
+	ctx context.Context, r *pb.AuthRoleRevokePermissionRequest,
+) (*pb.AuthRoleRevokePermissionResponse, error) {
 	return changeAuth[*pb.AuthRoleRevokePermissionResponse](ctx, s, r)
 }

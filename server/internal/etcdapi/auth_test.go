@@ -109,7 +109,10 @@ func TestWhoMayDoWhat(t *testing.T) {
 		{"put", func(c *clientv3.Client) error { _, err := c.Put(ctx, "a", "2"); return err }, annToo},
 		{"put elsewhere", func(c *clientv3.Client) error { _, err := c.Put(ctx, "x", "2"); return err }, onlyRoot},
 		{"get", func(c *clientv3.Client) error { _, err := c.Get(ctx, "a"); return err }, annToo},
-		{"get serializable", func(c *clientv3.Client) error { _, err := c.Get(ctx, "x", clientv3.WithSerializable()); return err }, onlyRoot},
+		{"get serializable", func(c *clientv3.Client) error {
+			_, err := c.Get(ctx, "x", clientv3.WithSerializable())
+			return err
+		}, onlyRoot},
 		{"get a range", func(c *clientv3.Client) error { _, err := c.Get(ctx, "a", clientv3.WithRange("c")); return err }, annToo},
 		{"get more", func(c *clientv3.Client) error { _, err := c.Get(ctx, "a", clientv3.WithFromKey()); return err }, onlyRoot},
 		{"delete", func(c *clientv3.Client) error { _, err := c.Delete(ctx, "b"); return err }, annToo},
@@ -122,7 +125,8 @@ func TestWhoMayDoWhat(t *testing.T) {
 			return err
 		}, onlyRoot},
 		{"txn that writes", func(c *clientv3.Client) error {
-			_, err := c.Txn(ctx).If(clientv3.Compare(clientv3.Version("a"), "=", 0)).Then(clientv3.OpPut("b", "")).Else(clientv3.OpGet("a")).Commit()
+			_, err := c.Txn(ctx).If(clientv3.Compare(clientv3.Version("a"), "=", 0)).
+				Then(clientv3.OpPut("b", "")).Else(clientv3.OpGet("a")).Commit()
 			return err
 		}, annToo},
 		{"compact", func(c *clientv3.Client) error {
@@ -193,7 +197,8 @@ func TestAuthenticate(t *testing.T) {
 		if !errors.Is(rpctypes.Error(err), rpctypes.ErrInvalidAuthToken) {
 			t.Errorf("a token that is none, as %s: %v", key, err)
 		}
-		_, err = pb.NewKVClient(r.conn(t)).Put(metadata.AppendToOutgoingContext(ctx, key, "Bearer "+ask("ann", "ann", nil)), &pb.PutRequest{Key: []byte("a")})
+		_, err = pb.NewKVClient(r.conn(t)).Put(metadata.AppendToOutgoingContext(ctx, key, "Bearer "+ask("ann", "ann", nil)),
+			&pb.PutRequest{Key: []byte("a")})
 		if err != nil {
 			t.Errorf("a token as %s: %v", key, err)
 		}

@@ -114,7 +114,8 @@ func TestNobodyBeforeItHasCaughtUp(t *testing.T) {
 			return err
 		},
 		"disarm": func(ctx context.Context, c *grpc.ClientConn) error {
-			_, err := pb.NewMaintenanceClient(c).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_CORRUPT})
+			_, err := pb.NewMaintenanceClient(c).Alarm(ctx,
+				&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_CORRUPT})
 			return err
 		},
 	}

@@ -18,7 +18,9 @@ func TestRequestsEnd(t *testing.T) {
 	r.node.before = wait
 	r.node.onRead = func(ctx context.Context, _ int) error { return wait(ctx) }
 	c := pb.NewKVClient(r.conn(t))
-	read := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k")}}}}}
+	read := &pb.TxnRequest{
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k")}}}},
+	}
 	for what, ctx := range map[string]context.Context{"no deadline": context.Background(), "a late deadline": testContext(t)} {
 		for method, call := range map[string]func() error{
 			"put":   func() error { _, err := c.Put(ctx, &pb.PutRequest{Key: []byte("k")}); return err },

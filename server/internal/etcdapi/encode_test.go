@@ -21,7 +21,9 @@ func TestLargeMessagesAreEncodedLikeSmallOnes(t *testing.T) {
 	number := func() int64 { return []int64{0, 1, 300, -1, rnd.Int64()}[rnd.IntN(5)] }
 	text := func() []byte { return bytes.Repeat([]byte{byte(rnd.Uint32())}, rnd.IntN(1<<rnd.IntN(18))) }
 	one := func() *mvccpb.KeyValue {
-		return &mvccpb.KeyValue{Key: text(), Value: text(), CreateRevision: number(), ModRevision: number(), Version: number(), Lease: number()}
+		return &mvccpb.KeyValue{
+			Key: text(), Value: text(), CreateRevision: number(), ModRevision: number(), Version: number(), Lease: number(),
+		}
 	}
 	list := func() (kvs []*mvccpb.KeyValue) {
 		for range rnd.IntN(30) {
@@ -45,7 +47,10 @@ func TestLargeMessagesAreEncodedLikeSmallOnes(t *testing.T) {
 			&pb.RangeResponse{Header: header, Kvs: list(), More: true, Count: 7},
 			&pb.RangeStreamResponse{RangeResponse: &pb.RangeResponse{Kvs: list()}},
 			txn(txn(&pb.TxnResponse{})),
-			&pb.WatchResponse{Header: header, Fragment: true, Events: []*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: one(), PrevKv: one()}, {Kv: one()}}},
+			&pb.WatchResponse{
+				Header: header, Fragment: true,
+				Events: []*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: one(), PrevKv: one()}, {Kv: one()}},
+			},
 			&pb.LeaseTimeToLiveResponse{TTL: -1, Keys: [][]byte{text(), {}, text()}},
 		} {
 			want, err := proto.Marshal(m)

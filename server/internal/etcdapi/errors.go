@@ -48,7 +48,8 @@ func (s *Server) toGRPC(err error) error {
 	case is(muster.ErrStopped), is(kv.ErrClosed), is(budget.ErrClosed), kv.IsDamage(err):
 		return rpctypes.ErrGRPCStopped
 	case is(budget.ErrTooLarge):
-		return status.Errorf(codes.ResourceExhausted, "muster: %v: split the range, or read it in the order of keys with a limit or RangeStream; nothing was changed", err)
+		return status.Errorf(codes.ResourceExhausted,
+			"muster: %v: split the range, or read it in the order of keys with a limit or RangeStream; nothing was changed", err)
 	case is(muster.ErrTooLarge):
 		return rpctypes.ErrGRPCRequestTooLarge
 	case is(context.DeadlineExceeded), is(context.Canceled):

@@ -54,7 +54,8 @@ func TestErrorTable(t *testing.T) {
 			waiting(r.node)
 			r.node.before = func(context.Context) error { return fmt.Errorf("propose: %w", tt.is) }
 			_, err := pb.NewKVClient(r.conn(t)).Put(testContext(t), &pb.PutRequest{Key: []byte("k")})
-			if st := status.Convert(err); st.Code() != tt.code || !strings.Contains(st.Message(), tt.text) || strings.Contains(st.Message(), "rpc error") {
+			if st := status.Convert(err); st.Code() != tt.code || !strings.Contains(st.Message(), tt.text) ||
+				strings.Contains(st.Message(), "rpc error") {
 				t.Errorf("%v, want %v: %s", err, tt.code, tt.text)
 			}
 		})

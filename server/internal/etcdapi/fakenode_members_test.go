@@ -61,7 +61,8 @@ func (n *fakeNode) RemoveBelowFloor(_ context.Context, id cluster.NodeID) error 
 	}
 	n.removed = append(n.removed, id)
 	if !n.behind {
-		n.status.Members = slices.DeleteFunc(slices.Clone(n.status.Members), func(o cluster.MemberStatus) bool { return ok && o.ID == m.ID })
+		n.status.Members = slices.DeleteFunc(slices.Clone(n.status.Members),
+			func(o cluster.MemberStatus) bool { return ok && o.ID == m.ID })
 		n.status.Announced = slices.DeleteFunc(slices.Clone(n.status.Announced), func(a cluster.Announced) bool { return a.ID == id })
 	}
 	return nil

@@ -111,9 +111,11 @@ func (j *JWT) setKeys(private, public []byte) error {
 	case *jwt.SigningMethodRSA, *jwt.SigningMethodRSAPSS:
 		return setKeyPair[*rsa.PrivateKey, *rsa.PublicKey](j, private, public, jwt.ParseRSAPrivateKeyFromPEM, jwt.ParseRSAPublicKeyFromPEM)
 	case *jwt.SigningMethodECDSA:
-		return setKeyPair[*ecdsa.PrivateKey, *ecdsa.PublicKey](j, private, public, jwt.ParseECPrivateKeyFromPEM, jwt.ParseECPublicKeyFromPEM)
+		return setKeyPair[*ecdsa.PrivateKey, *ecdsa.PublicKey](j, private, public,
+			jwt.ParseECPrivateKeyFromPEM, jwt.ParseECPublicKeyFromPEM)
 	case *jwt.SigningMethodEd25519:
-		return setKeyPair[crypto.PrivateKey, crypto.PublicKey](j, private, public, jwt.ParseEdPrivateKeyFromPEM, jwt.ParseEdPublicKeyFromPEM)
+		return setKeyPair[crypto.PrivateKey, crypto.PublicKey](j, private, public,
+			jwt.ParseEdPrivateKeyFromPEM, jwt.ParseEdPublicKeyFromPEM)
 	}
 	return errors.New("this signing method is not supported")
 }

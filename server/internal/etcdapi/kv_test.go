@@ -100,11 +100,20 @@ func TestBadRequestsNeverReachTheLog(t *testing.T) {
 		do   func() error
 		want error
 	}{
-		"put without key":      {func() error { _, err := c.Put(ctx, &pb.PutRequest{}); return err }, rpctypes.ErrGRPCEmptyKey},
-		"range without key":    {func() error { _, err := c.Range(ctx, &pb.RangeRequest{}); return err }, rpctypes.ErrGRPCEmptyKey},
-		"range in the future":  {func() error { _, err := c.Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 99}); return err }, rpctypes.ErrGRPCFutureRev},
-		"delete without key":   {func() error { _, err := c.DeleteRange(ctx, &pb.DeleteRangeRequest{}); return err }, rpctypes.ErrGRPCEmptyKey},
-		"txn with a key twice": {func() error { _, err := c.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put, put}}); return err }, rpctypes.ErrGRPCDuplicateKey},
+		"put without key":   {func() error { _, err := c.Put(ctx, &pb.PutRequest{}); return err }, rpctypes.ErrGRPCEmptyKey},
+		"range without key": {func() error { _, err := c.Range(ctx, &pb.RangeRequest{}); return err }, rpctypes.ErrGRPCEmptyKey},
+		"range in the future": {func() error {
+			_, err := c.Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 99})
+			return err
+		}, rpctypes.ErrGRPCFutureRev},
+		"delete without key": {func() error {
+			_, err := c.DeleteRange(ctx, &pb.DeleteRangeRequest{})
+			return err
+		}, rpctypes.ErrGRPCEmptyKey},
+		"txn with a key twice": {func() error {
+			_, err := c.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{put, put}})
+			return err
+		}, rpctypes.ErrGRPCDuplicateKey},
 		"put above the limit": {func() error {
 			_, err := c.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, DefaultMaxRequestBytes)})
 			return err
@@ -168,7 +177,8 @@ func TestRangeStreamGivesWhatRangeGivesInPieces(t *testing.T) {
 		}
 		pieces, keys, last = pieces+1, keys+len(p.Kvs), p.RangeResponse
 	}
-	if pieces < 2 || keys != len(whole.Kvs) || last.Count != whole.Count || last.More != whole.More || last.Header.GetRevision() != whole.Header.Revision {
+	if pieces < 2 || keys != len(whole.Kvs) || last.Count != whole.Count || last.More != whole.More ||
+		last.Header.GetRevision() != whole.Header.Revision {
 		t.Errorf("%d pieces with %d keys, the last %v, count %d, more %v; want %d keys, count %d, more %v",
 			pieces, keys, last.Header, last.Count, last.More, len(whole.Kvs), whole.Count, whole.More)
 	}
@@ -247,7 +257,9 @@ func TestLimits(t *testing.T) {
 	txn := func(n int) *pb.TxnRequest {
 		t := &pb.TxnRequest{}
 		for i := range n {
-			t.Success = append(t.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte{byte(i + 1)}}}})
+			t.Success = append(t.Success, &pb.RequestOp{
+				Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte{byte(i + 1)}}},
+			})
 		}
 		return t
 	}

@@ -134,7 +134,8 @@ func TestLease(t *testing.T) {
 		t.Errorf("put on a lease that is not there: %v", err)
 	}
 	ttl, err := lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 7, Keys: true})
-	if err != nil || ttl.ID != 7 || ttl.TTL != 1 || ttl.GrantedTTL != 2 || !slices.EqualFunc(ttl.Keys, []string{"a", "b"}, func(b []byte, s string) bool { return string(b) == s }) {
+	if err != nil || ttl.ID != 7 || ttl.TTL != 1 || ttl.GrantedTTL != 2 ||
+		!slices.EqualFunc(ttl.Keys, []string{"a", "b"}, func(b []byte, s string) bool { return string(b) == s }) {
 		t.Errorf("time to live: %v, %v", ttl, err)
 	}
 	header(ttl.Header, 3)

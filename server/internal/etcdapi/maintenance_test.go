@@ -51,7 +51,8 @@ func TestAlarms(t *testing.T) {
 	c, ctx := r.client(t), testContext(t)
 	raise := func(kind pb.AlarmType) {
 		t.Helper()
-		_, err := pb.NewMaintenanceClient(r.conn(t)).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: kind, MemberID: 1})
+		_, err := pb.NewMaintenanceClient(r.conn(t)).Alarm(ctx,
+			&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: kind, MemberID: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +72,8 @@ func TestAlarms(t *testing.T) {
 	if r.node.proposals != proposed {
 		t.Error("a list of alarms entered the log")
 	}
-	if st, err := c.Status(ctx, "passthrough:///rig"); err != nil || len(st.Errors) != 1 || st.StorageVersion != "3.7.0" || st.DowngradeInfo == nil {
+	if st, err := c.Status(ctx, "passthrough:///rig"); err != nil || len(st.Errors) != 1 ||
+		st.StorageVersion != "3.7.0" || st.DowngradeInfo == nil {
 		t.Errorf("status: %v, %v", st, err)
 	}
 	raise(pb.AlarmType_CORRUPT)
@@ -180,10 +182,16 @@ func TestDefragmentAndDowngrade(t *testing.T) {
 		t.Errorf("defragment: %v", err)
 	}
 	for version, want := range map[string]error{
-		"3.6": rpctypes.ErrInvalidDowngradeTargetVersion, "3.6.0": rpctypes.ErrInvalidDowngradeTargetVersion, "3.7.1-rc.1": rpctypes.ErrInvalidDowngradeTargetVersion,
-		"3.6.0-": rpctypes.ErrInvalidDowngradeTargetVersion, "3.6.0-a+": rpctypes.ErrInvalidDowngradeTargetVersion,
-		"99999999999999999999.6.0": rpctypes.ErrWrongDowngradeVersionFormat, "3.99999999999999999999": rpctypes.ErrWrongDowngradeVersionFormat,
-		"": rpctypes.ErrWrongDowngradeVersionFormat, "3": rpctypes.ErrWrongDowngradeVersionFormat, "a.b": rpctypes.ErrWrongDowngradeVersionFormat, "3.6.x": rpctypes.ErrWrongDowngradeVersionFormat,
+		"3.6":        rpctypes.ErrInvalidDowngradeTargetVersion,
+		"3.6.0":      rpctypes.ErrInvalidDowngradeTargetVersion,
+		"3.7.1-rc.1": rpctypes.ErrInvalidDowngradeTargetVersion,
+		"3.6.0-":     rpctypes.ErrInvalidDowngradeTargetVersion, "3.6.0-a+": rpctypes.ErrInvalidDowngradeTargetVersion,
+		"99999999999999999999.6.0": rpctypes.ErrWrongDowngradeVersionFormat,
+		"3.99999999999999999999":   rpctypes.ErrWrongDowngradeVersionFormat,
+		"":                         rpctypes.ErrWrongDowngradeVersionFormat,
+		"3":                        rpctypes.ErrWrongDowngradeVersionFormat,
+		"a.b":                      rpctypes.ErrWrongDowngradeVersionFormat,
+		"3.6.x":                    rpctypes.ErrWrongDowngradeVersionFormat,
 	} {
 		for _, action := range []clientv3.DowngradeAction{clientv3.DowngradeValidate, clientv3.DowngradeEnable} {
 			if _, err := c.Downgrade(ctx, action, version); !errors.Is(err, want) {
@@ -311,7 +319,8 @@ func TestUnreadSnapshot(t *testing.T) {
 	r.api.snapshotTimeout = 40 * time.Millisecond
 	ctx := testContext(t)
 	// With a window that doesn't grow, gRPC doesn't read all of it for the client.
-	conn, err := grpc.NewClient("passthrough:///rig", grpc.WithContextDialer(r.dial), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithInitialWindowSize(64<<10))
+	conn, err := grpc.NewClient("passthrough:///rig", grpc.WithContextDialer(r.dial),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithInitialWindowSize(64<<10))
 	if err != nil {
 		t.Fatal(err)
 	}

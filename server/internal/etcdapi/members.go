@@ -161,7 +161,8 @@ func parsePeerURLs(given []string) ([]string, error) {
 	var out []string
 	for _, g := range given {
 		u, err := url.Parse(strings.TrimSpace(g))
-		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Path != "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+		if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Path != "" ||
+			u.RawQuery != "" || u.Fragment != "" || u.User != nil {
 			return nil, rpctypes.ErrGRPCMemberBadURLs
 		}
 		if host, port, err := net.SplitHostPort(u.Host); err != nil || host == "" || port == "" {

@@ -22,7 +22,8 @@ func TestMemberList(t *testing.T) {
 		t.Fatalf("%v, %v after %d reads", got, err, r.node.reads)
 	}
 	a, b := got.Members[0], got.Members[1]
-	if a.ID != 1 || a.Name != "a" || !slices.Equal(a.PeerURLs, []string{"http://h1:2380"}) || !slices.Equal(a.ClientURLs, []string{"http://h1:2379"}) || a.IsLearner {
+	if a.ID != 1 || a.Name != "a" || !slices.Equal(a.PeerURLs, []string{"http://h1:2380"}) ||
+		!slices.Equal(a.ClientURLs, []string{"http://h1:2379"}) || a.IsLearner {
 		t.Errorf("member a: %v", a)
 	}
 	if !b.IsLearner || len(b.ClientURLs) != 0 {
@@ -99,7 +100,8 @@ func TestPeerURLs(t *testing.T) {
 // contain that ID or the member's own.
 func TestAlias(t *testing.T) {
 	r := newRig(t)
-	r.node.status.Members[0].Alias, r.node.status.Self.Alias, r.node.status.Members[1].Alias, r.node.status.Members[2].Alias = 101, 101, 102, 50
+	r.node.status.Members[0].Alias, r.node.status.Self.Alias = 101, 101
+	r.node.status.Members[1].Alias, r.node.status.Members[2].Alias = 102, 50
 	c, ctx := r.client(t), testContext(t)
 	got, err := c.MemberList(ctx)
 	if err != nil {
@@ -156,7 +158,8 @@ func TestMemberPromoteAndUpdate(t *testing.T) {
 	}
 	r.node.status.Members[2].MovesTo = "h9:2380"
 	got, err := c.MemberUpdate(ctx, 3, []string{"http://h9:2380"})
-	if err != nil || !slices.Equal(r.node.moving, []string{"3 [http://h9:2380]"}) || !slices.Equal(got.Members[2].PeerURLs, []string{"http://h9:2380"}) {
+	if err != nil || !slices.Equal(r.node.moving, []string{"3 [http://h9:2380]"}) ||
+		!slices.Equal(got.Members[2].PeerURLs, []string{"http://h9:2380"}) {
 		t.Errorf("%v, %v; %v", got, err, r.node.moving)
 	}
 }
@@ -168,8 +171,12 @@ func TestRefusalsAreEtcds(t *testing.T) {
 	c, ctx := r.client(t), testContext(t)
 	for code, want := range map[string]error{
 		"peer_addr_taken": rpctypes.ErrPeerURLExist, "id_taken": rpctypes.ErrMemberExist, "unknown_member": rpctypes.ErrMemberNotFound,
-		"already_removed": rpctypes.ErrMemberNotFound, "not_learner": rpctypes.ErrMemberNotLearner, "catching_up": rpctypes.ErrMemberLearnerNotReady,
-		"not_there": rpctypes.ErrMemberLearnerNotReady, "would_lose_quorum": rpctypes.ErrUnhealthy, "last_voter": rpctypes.ErrMemberNotEnoughStarted,
+		"already_removed":   rpctypes.ErrMemberNotFound,
+		"not_learner":       rpctypes.ErrMemberNotLearner,
+		"catching_up":       rpctypes.ErrMemberLearnerNotReady,
+		"not_there":         rpctypes.ErrMemberLearnerNotReady,
+		"would_lose_quorum": rpctypes.ErrUnhealthy,
+		"last_voter":        rpctypes.ErrMemberNotEnoughStarted,
 	} {
 		r.node.onOp = refusal(code)
 		_, add := c.MemberAdd(ctx, []string{"http://h4:2380"})
@@ -192,7 +199,8 @@ func TestSchemes(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.PeerScheme = "https" })
 	r.node.status.Members[2].ClientAddr = "https://h3:2379"
 	got, err := r.client(t).MemberList(testContext(t))
-	if err != nil || got.Members[0].PeerURLs[0] != "https://h1:2380" || got.Members[0].ClientURLs[0] != "http://h1:2379" || got.Members[2].ClientURLs[0] != "https://h3:2379" {
+	if err != nil || got.Members[0].PeerURLs[0] != "https://h1:2380" || got.Members[0].ClientURLs[0] != "http://h1:2379" ||
+		got.Members[2].ClientURLs[0] != "https://h3:2379" {
 		t.Errorf("%v, %v", got, err)
 	}
 }
@@ -204,7 +212,8 @@ func TestStatusAndHealthOfEtcdctl(t *testing.T) {
 		t.Fatal(err)
 	}
 	st, err := c.Status(ctx, "passthrough:///rig")
-	if err != nil || st.Version != "3.7.3-test" || st.Leader != 1 || st.RaftIndex != 1 || st.RaftAppliedIndex != 1 || st.RaftTerm != 5 || len(st.Errors) != 0 {
+	if err != nil || st.Version != "3.7.3-test" || st.Leader != 1 || st.RaftIndex != 1 ||
+		st.RaftAppliedIndex != 1 || st.RaftTerm != 5 || len(st.Errors) != 0 {
 		t.Errorf("%v, %v", st, err)
 	}
 	if alarms, err := c.AlarmList(ctx); err != nil || len(alarms.Alarms) != 0 {

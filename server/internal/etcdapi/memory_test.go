@@ -197,7 +197,8 @@ func TestUnreadWritesFillTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _, free := newMemoryRig(t)
 		free()
-		conn, put := r.conn(t, grpc.WithStaticStreamWindowSize(64<<10)), &pb.PutRequest{Key: []byte("k0"), Value: make([]byte, 3*memoryValue), PrevKv: true}
+		conn := r.conn(t, grpc.WithStaticStreamWindowSize(64<<10))
+		put := &pb.PutRequest{Key: []byte("k0"), Value: make([]byte, 3*memoryValue), PrevKv: true}
 		for range 40 {
 			s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{}, pb.KV_Put_FullMethodName)
 			if err != nil || s.SendMsg(put) != nil {

@@ -32,7 +32,8 @@ func (s *Server) checkQuota(ctx context.Context, req any) error {
 	if cost := kv.Cost(m); cost == 0 || s.cfg.Quota.Admit(cost) {
 		return nil
 	}
-	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: uint64(s.cfg.Node.Glance().KnownAs())}
+	self := uint64(s.cfg.Node.Glance().KnownAs())
+	alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: self}
 	isRaised := slices.ContainsFunc(s.cfg.Store.Alarms(), func(a *pb.AlarmMember) bool {
 		return a.GetAlarm() == alarm.Alarm && a.GetMemberID() == alarm.MemberID
 	})

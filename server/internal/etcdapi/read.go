@@ -13,7 +13,9 @@ import (
 // is true, it first waits for a read index. The callback gets the users and roles that
 // mayRead saw. If users or roles change before the callback returns, read fails, because
 // the caller may have lost its permission. All errors are etcd's gRPC errors.
-func (s *Server) read(ctx context.Context, serializable bool, mayRead func(*kv.Auth, kv.Caller) error, do func(checked *kv.Auth) error) error {
+func (s *Server) read(
+	ctx context.Context, serializable bool, mayRead func(*kv.Auth, kv.Caller) error, do func(checked *kv.Auth) error,
+) error {
 	if !serializable {
 		if err := s.readIndex(ctx); err != nil {
 			return s.toGRPC(err)

@@ -17,7 +17,8 @@ import (
 // rootName is the name of both the administrator and the administrator's role.
 const rootName = "root"
 
-var errAuthPending = status.Error(codes.Unavailable, "muster: this member has not enabled authentication yet; `muster why` shows what it waits for")
+var errAuthPending = status.Error(codes.Unavailable,
+	"muster: this member has not enabled authentication yet; `muster why` shows what it waits for")
 
 // EnableAuth enables authentication with [Authentication.RootPassword], unless that is empty or
 // authentication is enabled already. It retries until it succeeds or ctx ends. It must be called
@@ -28,7 +29,8 @@ func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
 		if auth := s.cfg.Store.Auth(); auth.Enabled() { // perhaps by another member
 			close(s.authEnabled)
 			if errors.Is(s.checkPassword(ctx, auth, rootName, s.cfg.Auth.RootPassword), kv.ErrAuthFailed) {
-				log.Warn("the configured root password has no effect, because authentication is already enabled with another one; change it with `etcdctl user passwd root`")
+				log.Warn("the configured root password has no effect, because authentication is already enabled with another one; " +
+					"change it with `etcdctl user passwd root`")
 			}
 			return
 		}

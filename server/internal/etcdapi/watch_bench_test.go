@@ -22,7 +22,9 @@ func BenchmarkWatchFanOut(b *testing.B) {
 				w := r.rawWatch(b, ctx)
 				go func() {
 					for range n / streams {
-						if err := w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}); err != nil {
+						if err := w.Send(&pb.WatchRequest{
+							RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}},
+						}); err != nil {
 							return
 						}
 					}

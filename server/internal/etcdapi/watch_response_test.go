@@ -26,7 +26,10 @@ func TestToldIsTheResponse(t *testing.T) {
 		{Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8}, Events: []*mvccpb.Event{one}},
 		{Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8}, Events: []*mvccpb.Event{one}, Fragment: true},
 		{Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8}, Events: []*mvccpb.Event{other}, Fragment: true},
-		{Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8}, Events: []*mvccpb.Event{other, one}, Fragment: true},
+		{
+			Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8},
+			Events: []*mvccpb.Event{other, one}, Fragment: true,
+		},
 		{Header: &pb.ResponseHeader{ClusterId: 9, MemberId: 9, RaftTerm: 4, Revision: 8}, Events: []*mvccpb.Event{large}},
 	} {
 		first, err := s.encode(resp.Header, resp.Events, resp.Fragment)

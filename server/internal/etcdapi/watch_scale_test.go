@@ -51,7 +51,9 @@ func TestTenThousandWatches(t *testing.T) {
 	for j := range each {
 		txn := &pb.TxnRequest{}
 		for i := range streams {
-			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "%d/%d/k", i, j)}}})
+			txn.Success = append(txn.Success, &pb.RequestOp{
+				Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "%d/%d/k", i, j)}},
+			})
 		}
 		if _, err := kvs.Txn(ctx, txn); err != nil {
 			t.Fatal(err)

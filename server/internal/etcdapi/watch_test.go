@@ -114,10 +114,22 @@ func TestWatchRefused(t *testing.T) {
 	}{
 		{&pb.WatchCreateRequest{Key: []byte("a")}, "watch 0 header 2 created"},
 		{&pb.WatchCreateRequest{Key: []byte("a"), WatchId: 7}, "watch 7 header 2 created"},
-		{&pb.WatchCreateRequest{Key: []byte("b"), WatchId: 7}, "watch -1 header 2 created canceled: mvcc: duplicate watch ID provided on the WatchStream"},
-		{&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")}, "watch -1 header 2 created canceled: mvcc: watcher range is empty"},
-		{&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("b"), WatchId: 7}, "watch -1 header 2 created canceled: mvcc: watcher range is empty"},
-		{&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: -1}, "watch -1 header 2 created canceled: etcdserver: mvcc: required revision has been compacted"},
+		{
+			&pb.WatchCreateRequest{Key: []byte("b"), WatchId: 7},
+			"watch -1 header 2 created canceled: mvcc: duplicate watch ID provided on the WatchStream",
+		},
+		{
+			&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")},
+			"watch -1 header 2 created canceled: mvcc: watcher range is empty",
+		},
+		{
+			&pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("b"), WatchId: 7},
+			"watch -1 header 2 created canceled: mvcc: watcher range is empty",
+		},
+		{
+			&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: -1},
+			"watch -1 header 2 created canceled: etcdserver: mvcc: required revision has been compacted",
+		},
 		{&pb.WatchCreateRequest{Key: []byte("a"), WatchId: 1}, "watch 1 header 2 created"},
 		{&pb.WatchCreateRequest{Key: []byte("a")}, "watch 2 header 2 created"},
 		{&pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: 9}, "watch 3 header 2 created"},
@@ -163,7 +175,8 @@ func TestWatchStream(t *testing.T) {
 	}
 	w.expect("watch 3 header 0 canceled compacted 6")
 	// Its ID is taken until it is cancelled.
-	if got := describe(w.create(&pb.WatchCreateRequest{Key: []byte("b"), WatchId: 3})); !strings.Contains(got, "mvcc: duplicate watch ID provided on the WatchStream") {
+	const duplicate = "mvcc: duplicate watch ID provided on the WatchStream"
+	if got := describe(w.create(&pb.WatchCreateRequest{Key: []byte("b"), WatchId: 3})); !strings.Contains(got, duplicate) {
 		t.Error(got)
 	}
 	w.cancel(3)
@@ -250,7 +263,8 @@ func TestLeaderLost(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.ElectionTimeout = 1 })
 	plain := r.rawWatch(t, testContext(t))
 	plain.create(&pb.WatchCreateRequest{Key: []byte("a")})
-	led := r.rawWatch(t, metadata.NewOutgoingContext(testContext(t), metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)))
+	led := r.rawWatch(t, metadata.NewOutgoingContext(testContext(t),
+		metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)))
 	led.create(&pb.WatchCreateRequest{Key: []byte("a")})
 	r.node.loseLeader()
 	if _, err := led.Recv(); status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCNoLeader).Message() {

@@ -54,7 +54,8 @@ func writeAs[Resp response, Req any](ctx context.Context, s *Server, c kv.Caller
 	}
 	resp, ok := reply.Response.(Resp)
 	if !ok { // a bug; the client must not conclude that the write was not applied
-		return none, status.Errorf(codes.Internal, "muster: the write was applied, but its result is a %T with a %T", result, reply.Response)
+		return none, status.Errorf(codes.Internal, "muster: the write was applied, but its result is a %T with a %T",
+			result, reply.Response)
 	}
 	s.fill(resp.GetHeader())
 	return resp, nil
