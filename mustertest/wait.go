@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Patience is the timeout of the waiting methods if ctx has no deadline.
@@ -23,10 +24,8 @@ func (c *Cluster) Until(ctx context.Context, what string, ok func() bool) {
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	for !ok() {
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, poll) != nil {
 			c.t.Fatalf("timed out (%v) waiting until %s\n%s", context.Cause(ctx), what, c.Describe())
-		case <-time.After(poll):
 		}
 	}
 }

@@ -20,13 +20,9 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 		if !n.call(func() { answer <- n.m.AbandonGenesis(gone) }) {
 			return n.stoppedErr()
 		}
-		var err error
-		select {
-		case err = <-answer:
-		case <-n.ctx.Done():
-			return fmt.Errorf("%w: %w", ErrUnknownOutcome, n.stoppedErr())
-		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+		err, waitErr := receive(ctx, n, answer)
+		if waitErr != nil {
+			return fmt.Errorf("%w: %w", ErrUnknownOutcome, waitErr)
 		}
 		var no *wire.Nack
 		switch {
@@ -39,11 +35,9 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 		case no.Code != wire.CodeBeingAsked:
 			return fmt.Errorf("%w: %s", ErrRefused, no.Reason)
 		}
-		select {
-		case <-time.After(n.cfg.Heartbeat):
-		case <-n.ctx.Done():
-			return n.stoppedErr()
-		case <-ctx.Done():
+		if _, err := receive(ctx, n, time.After(n.cfg.Heartbeat)); errors.Is(err, ErrStopped) {
+			return err
+		} else if err != nil {
 			return fmt.Errorf("%w: %s", ErrRefused, no.Reason)
 		}
 	}

@@ -27,20 +27,15 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 	if !n.call(func() { ask(func(r wire.ChangeReply) { answer <- r }) }) {
 		return wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeStopped, Reason: "the node has stopped"}
 	}
-	out := wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"}
-	select {
-	case r := <-answer:
-		return r
-	case <-ctx.Done():
-	case <-n.ctx.Done():
-		out.Code, out.Reason = event.CodeStopped, "the node has stopped"
+	// The event loop has the request now, so without a reply its outcome is unknown.
+	r, err := receive(ctx, n, answer)
+	switch {
+	case errors.Is(err, ErrStopped):
+		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: event.CodeStopped, Reason: "the node has stopped"}
+	case err != nil:
+		return wire.ChangeReply{Status: wire.ChangeUnknown, Code: "timeout", Reason: "no answer in time"}
 	}
-	select {
-	case r := <-answer: // the reply arrived at the same time
-		return r
-	default:
-		return out
-	}
+	return r
 }
 
 // Change makes a membership or policy change, whichever member leads. It repeats the request,
@@ -65,7 +60,7 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 		case wire.ChangeRefused:
 			return last, n.cfg.RefusedError(last.Code, last.Reason)
 		case wire.ChangeUnknown:
-			unknown = true
+			unknown = true // this attempt may still be applied, whatever later attempts return
 		}
 		select {
 		case <-time.After(n.cfg.Heartbeat):
@@ -177,7 +172,8 @@ func (n *Node) Promote(ctx context.Context, id cluster.NodeID) error {
 // Readdress changes the peer URLs of an announced member, or records the address to which a
 // member will move; see muster.Node.Readdress.
 func (n *Node) Readdress(ctx context.Context, id cluster.NodeID, peerURLs []string) error {
-	_, err := n.changeMember(ctx, wire.Step{Op: wire.OpReaddress, Member: cluster.Member{ID: id}, Announced: &cluster.Announced{ID: id, PeerURLs: peerURLs}})
+	moved := &cluster.Announced{ID: id, PeerURLs: peerURLs}
+	_, err := n.changeMember(ctx, wire.Step{Op: wire.OpReaddress, Member: cluster.Member{ID: id}, Announced: moved})
 	return err
 }
 

@@ -73,19 +73,11 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	}
 	answer := make(chan wire.Response, 1)
 	if n.call(func() { n.m.Control(peer, req, func(r wire.Response) { answer <- r }) }) {
-		select {
-		case r := <-answer:
+		if r, err := receive(ctx, n, answer); err == nil {
 			return r
-		case <-ctx.Done():
-		case <-n.ctx.Done():
 		}
 	}
-	select {
-	case r := <-answer: // the response arrived at the same time
-		return r
-	default:
-		return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
-	}
+	return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
 }
 
 // linkChanged passes an event on the connections to a peer to the member.

@@ -76,18 +76,30 @@ func (n *Node) step(in inputs) {
 // onLoop runs work on the event loop and returns its result. If it returns an error, the event
 // loop may still run work later.
 func onLoop[T any](ctx context.Context, n *Node, work func() T) (T, error) {
-	var none T
 	out := make(chan T, 1)
 	if !n.call(func() { out <- work() }) {
+		var none T
 		return none, n.stoppedErr()
 	}
+	return receive(ctx, n, out)
+}
+
+// receive returns the next value from c, or an error if ctx or the node ends first.
+func receive[T any](ctx context.Context, n *Node, c <-chan T) (v T, err error) {
 	select {
-	case v := <-out:
+	case v = <-c:
 		return v, nil
 	case <-ctx.Done():
-		return none, ctx.Err()
+		err = ctx.Err()
 	case <-n.ctx.Done():
-		return none, n.stoppedErr()
+		err = n.stoppedErr()
+	}
+	// A reply that arrived at the same time is preferred: it tells the caller the outcome.
+	select {
+	case v = <-c:
+		return v, nil
+	default:
+		return v, err
 	}
 }
 

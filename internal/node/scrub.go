@@ -172,8 +172,5 @@ func (n *Node) scrubLog(pace snapshot.Pace) error {
 func (n *Node) await(begin func(done func())) {
 	done := make(chan struct{})
 	n.call(func() { begin(func() { close(done) }) })
-	select {
-	case <-done:
-	case <-n.ctx.Done():
-	}
+	_, _ = receive(n.ctx, n, done) // the caller checks whether the node has ended
 }

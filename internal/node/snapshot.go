@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // streams holds the state of snapshots that are sent to and received from other nodes.
@@ -64,12 +65,8 @@ func (n *Node) stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message)
 		}
 	}}
 	for try := range sendAttempts {
-		if try > 0 {
-			select {
-			case <-time.After(time.Duration(try) * n.cfg.Heartbeat):
-			case <-n.ctx.Done():
-				return n.ctx.Err()
-			}
+		if try > 0 && wait.Sleep(n.ctx, time.Duration(try)*n.cfg.Heartbeat) != nil {
+			return n.ctx.Err()
 		}
 		if err = n.streamOnce(to, img, opt); err == nil || n.ctx.Err() != nil || n.suspectSnapshot(err) {
 			return err

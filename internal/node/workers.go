@@ -1,6 +1,8 @@
 package node
 
 import (
+	"context"
+
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -36,12 +38,8 @@ func (n *Node) appender() {
 func (n *Node) restore(img *snapshot.Image) error {
 	done := make(chan struct{})
 	n.applies.put(member.ApplyJob{Restore: img, Restored: func() { close(done) }})
-	select {
-	case <-done:
-		return nil
-	case <-n.ctx.Done():
-		return n.stoppedErr()
-	}
+	_, err := receive(context.Background(), n, done)
+	return err
 }
 
 // applier calls the state machine until the node ends.

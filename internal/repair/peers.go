@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
@@ -22,6 +21,7 @@ import (
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -100,10 +100,8 @@ func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 			d.need = needNothing
 			return d.checkPeersFile()
 		}
-		select {
-		case <-time.After(retryHeartbeats * cfg.Member.Heartbeat):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := wait.Sleep(ctx, retryHeartbeats*cfg.Member.Heartbeat); err != nil {
+			return err
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Pace is the pause between two lookups. It starts with Min and doubles up to Max. The
@@ -60,12 +61,7 @@ func (p Pace) Repeat(ctx context.Context, report Report, look func(context.Conte
 
 // Pause waits for a random time between 3/4 and 5/4 of d, or until ctx ends.
 func Pause(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d*3/4 + rand.N(d/2+1))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
+	_ = wait.Sleep(ctx, d*3/4+rand.N(d/2+1)) // the caller checks ctx
 }
 
 // Result holds the addresses and the error of one lookup.
