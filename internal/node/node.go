@@ -33,7 +33,7 @@ type Config struct {
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DataDir         string                                // for messages
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes; nil: unknown
-	Room            *diskio.Room                          // lets the log and the data directory wait while the disk is full; nil: they don't wait
+	Room            *diskio.Room                          // makes writes wait while the disk is full; nil: they fail
 	MaxCommandBytes int
 	Owned           []io.Closer // closed last, in order
 
@@ -102,7 +102,7 @@ func newNode(cfg Config) *Node {
 		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
 		reading: map[uint64]*read{}, done: make(chan struct{}),
 	}
-	n.cfg.Config.Logger = raftLogger{replica.DiscardLogger(), n.log}
+	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
 	n.live.changed = make(chan struct{})
 	n.streams.sending, n.streams.failed = map[cluster.NodeID]progress{}, map[cluster.NodeID]failure{}

@@ -2,11 +2,7 @@ package node
 
 import (
 	"context"
-	"fmt"
-	"log/slog"
 	"time"
-
-	"go.etcd.io/raft/v3"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -27,7 +23,7 @@ func (b *runtime) Send(to cluster.NodeID, batch *wire.Batch) { b.tr.Send(to, bat
 func (b *runtime) SetPeers(addrs map[cluster.NodeID]string) { b.tr.SetPeers(addrs) }
 
 // Call implements member.Network.
-func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done func(wire.Response, wire.Hello, error)) {
+func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done member.CallDone) {
 	n := (*Node)(b)
 	n.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, timeout)
@@ -99,19 +95,3 @@ func (b *runtime) Warn(text string, err error) { b.log.Warn(text, "err", err) }
 
 // Fail implements member.Watcher.
 func (b *runtime) Fail(err error) { (*Node)(b).fail(err) }
-
-// raftLogger logs the messages of go.etcd.io/raft at debug level. Events report what matters
-// to operators.
-type raftLogger struct {
-	raft.Logger // discards debug messages, and panics on fatal ones
-	log         *slog.Logger
-}
-
-func (l raftLogger) print(v ...any)              { l.log.Debug("raft: " + fmt.Sprint(v...)) }
-func (l raftLogger) printf(f string, v ...any)   { l.log.Debug("raft: " + fmt.Sprintf(f, v...)) }
-func (l raftLogger) Info(v ...any)               { l.print(v...) }
-func (l raftLogger) Infof(f string, v ...any)    { l.printf(f, v...) }
-func (l raftLogger) Warning(v ...any)            { l.print(v...) }
-func (l raftLogger) Warningf(f string, v ...any) { l.printf(f, v...) }
-func (l raftLogger) Error(v ...any)              { l.print(v...) }
-func (l raftLogger) Errorf(f string, v ...any)   { l.printf(f, v...) }

@@ -36,7 +36,7 @@ type streams struct {
 const sendAttempts = 10
 
 // Stream implements member.Network.
-func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message, done func(error)) {
+func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
 	n := (*Node)(b)
 	n.wg.Go(func() {
 		err := n.stream(to, img, m)
@@ -47,7 +47,7 @@ func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Messa
 	})
 }
 
-func (n *Node) stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message) error {
+func (n *Node) stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message) error {
 	message, err := proto.Marshal(m)
 	if err != nil {
 		return fmt.Errorf("encode snapshot message: %w", err)
@@ -81,7 +81,7 @@ func (n *Node) memberName(id cluster.NodeID) string {
 	return m.Name
 }
 
-func (n *Node) streamOnce(to cluster.NodeID, img *snapshot.Image, opt snapshot.SendOptions) error {
+func (n *Node) streamOnce(to cluster.NodeID, img *snapshot.Snapshot, opt snapshot.SendOptions) error {
 	conn, err := n.tr.OpenSnapshot(n.ctx, to)
 	if err != nil {
 		return err

@@ -35,7 +35,7 @@ func (n *Node) appender() {
 // restore makes the applier replace the state of the state machine with a snapshot, and waits
 // for it. The appender may wait for the applier, because the applier never waits for the
 // appender.
-func (n *Node) restore(img *snapshot.Image) error {
+func (n *Node) restore(img *snapshot.Snapshot) error {
 	done := make(chan struct{})
 	n.applies.put(member.ApplyJob{Restore: img, Restored: func() { close(done) }})
 	_, err := receive(context.Background(), n, done)

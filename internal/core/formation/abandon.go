@@ -44,11 +44,11 @@ const (
 func (f *Formation) Abandon(gone []string) error {
 	switch {
 	case f.done:
-		return &wire.Nack{Code: codeNotBlank, Reason: "this node is already a member of a cluster"}
+		return nack(codeNotBlank, "this node is already a member of a cluster")
 	case f.genesisUnreadable():
-		return &wire.Nack{Code: codeMalformed, Reason: "this node can't read the genesis that it accepted; start the version of muster that wrote it"}
+		return nack(codeMalformed, "this node can't read the genesis that it accepted; start the version of muster that wrote it")
 	case f.accepted == nil:
-		return &wire.Nack{Code: codeNothingAccepted, Reason: "this node has not accepted a genesis; run the command on the nodes that `muster why` names"}
+		return nack(codeNothingAccepted, "this node has not accepted a genesis; run the command on the nodes that `muster why` names")
 	}
 	named, err := f.resolveNames(gone)
 	if err != nil {
@@ -64,6 +64,10 @@ func (f *Formation) Abandon(gone []string) error {
 	f.attempt, f.blocked, f.idleTicks = nil, nil, 0
 	f.proceed()
 	return nil
+}
+
+func nack(code, format string, args ...any) error {
+	return &wire.Nack{Code: code, Reason: fmt.Sprintf(format, args...)}
 }
 
 // affectedFounders returns, without duplicates, the founders named in this node's
@@ -94,9 +98,9 @@ func (f *Formation) resolveNames(gone []string) ([]wire.Identity, error) {
 		silent := slices.DeleteFunc(slices.Clone(matches), f.isLive)
 		switch {
 		case len(matches) == 0:
-			return nil, &wire.Nack{Code: codeNoFounder, Reason: fmt.Sprintf("%q is not one of the founders that this node accepted, which are %s", name, f.coFounders())}
+			return nil, nack(codeNoFounder, "%q is not one of the founders that this node accepted, which are %s", name, f.coFounders())
 		case len(silent) == 0 && sameIncarnation(matches[0], f.cfg.Self):
-			return nil, &wire.Nack{Code: codeStillThere, Reason: fmt.Sprintf("%q is this node itself", name)}
+			return nil, nack(codeStillThere, "%q is this node itself", name)
 		case len(silent) > 0:
 			matches = silent
 		}
@@ -123,22 +127,22 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		}
 		if p := f.find(x.PeerAddr); p != nil && p.unanswered() {
 			f.probeAll()
-			return &wire.Nack{Code: wire.CodeBeingAsked, Reason: fmt.Sprintf("this node is still checking whether %s at %s responds; try again in a few seconds", x.Name, x.PeerAddr)}
+			return nack(wire.CodeBeingAsked, "this node is still checking whether %s at %s responds; try again in a few seconds", x.Name, x.PeerAddr)
 		}
 		live := f.livePeer(x)
 		isNamed := slices.ContainsFunc(named, func(o wire.Identity) bool { return sameIncarnation(o, x) })
 		switch {
 		case isNamed && live != nil:
-			return &wire.Nack{Code: codeStillThere, Reason: fmt.Sprintf("%s (incarnation %s) still responds, so it is not gone", x.Name, x.Incarnation)}
+			return nack(codeStillThere, "%s (incarnation %s) still responds, so it is not gone", x.Name, x.Incarnation)
 		case live != nil && live.inCluster(f.cfg.Cluster) && !f.accepted.Has(x.Incarnation):
-			return &wire.Nack{Code: codeClusterExists, Reason: fmt.Sprintf("%s (incarnation %s) is in cluster %s and was a founder in an earlier attempt, which may have founded that cluster; "+
-				"start this node with an empty data directory so that it joins", x.Name, x.Incarnation, live.hello.ClusterID)}
+			return nack(codeClusterExists, "%s (incarnation %s) is in cluster %s and was a founder in an earlier attempt, which may have founded that cluster; "+
+				"start this node with an empty data directory so that it joins", x.Name, x.Incarnation, live.hello.ClusterID)
 		case !isNamed && live == nil:
-			return &wire.Nack{Code: codeNotAllNamed, Reason: fmt.Sprintf("%s (incarnation %s) doesn't respond either but was not named; start it, or name every founder that is gone for good", x.Name, x.Incarnation)}
+			return nack(codeNotAllNamed, "%s (incarnation %s) doesn't respond either but was not named; start it, or name every founder that is gone for good", x.Name, x.Incarnation)
 		}
 	}
 	if !slices.ContainsFunc(named, func(x wire.Identity) bool { return f.accepted.Has(x.Incarnation) }) {
-		return &wire.Nack{Code: codeNobodyGone, Reason: "all founders that this node accepted respond, so founding continues without this command"}
+		return nack(codeNobodyGone, "all founders that this node accepted respond, so founding continues without this command")
 	}
 	return nil
 }

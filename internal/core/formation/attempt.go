@@ -238,7 +238,9 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 			continue
 		}
 		if founders := f.blockingFounders(old); err != nil || founders != nil {
-			f.blocked = &blocked{founders: t.founders, reported: foundersOf(t.reported), genesis: &wire.Genesis{Founders: founders, Instead: append(old.Instead, old.Founders)}, abandoned: f.abandoned(raw)}
+			// A cluster may have been founded from the old record. A new record would found a second one.
+			blocking := &wire.Genesis{Founders: founders, Instead: append(old.Instead, old.Founders)}
+			f.blocked = &blocked{founders: t.founders, reported: foundersOf(t.reported), genesis: blocking, abandoned: f.abandoned(raw)}
 			return nil, false
 		}
 		instead = slices.Concat(instead, old.Instead, [][]wire.Identity{old.Founders})

@@ -100,14 +100,13 @@ func (x *simulation) assume(a assumption) error {
 // remove simulates an operator's removal of m, and sets x.refused if the removal is
 // refused. If m is the leader, another voter becomes the leader first.
 func (x *simulation) remove(m MemberState) {
-	v := newView(x.State, x.policy)
 	c, why := PlanRemove(x.State, x.policy, m.Member.ID, false)
 	if to := x.bestCandidate(c); why == nil && m.Member.ID == x.Leader && to.Member.ID != 0 {
-		x.apply(Change{Lead: to.Member.ID}, Why{about(to, diagnose.AskedForLead(v.label(to), name(m)))})
+		x.apply(Change{Lead: to.Member.ID}, Why{about(to, diagnose.AskedForLead(x.label(to), name(m)))})
 		c, why = PlanRemove(x.State, x.policy, m.Member.ID, false)
 	}
 	if x.refused = why; why == nil {
-		x.apply(c, Why{about(m, diagnose.AskedFor(v.label(m)))})
+		x.apply(c, Why{about(m, diagnose.AskedFor(x.label(m)))})
 	}
 }
 

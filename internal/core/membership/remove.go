@@ -48,6 +48,7 @@ func (v *view) removeVoter(gone MemberState) (Change, *event.Reason) {
 	case left == 0:
 		return refuse(gone, diagnose.LastVoter(v.label(gone)))
 	case n == 0 && !keepsQuorum(kept, 0):
+		// Without a quorum among the remaining voters, no later change could repair the cluster.
 		return refuse(gone, diagnose.WouldLoseQuorumRemove(v.label(gone), countActive(kept), len(kept)))
 	case left == 1 && len(v.voters) == 2 && want > 1:
 		// A single voter is not given a second one, so the learner would be left without a

@@ -45,7 +45,8 @@ func (v *view) bestZoneSwap() (best swap, found bool) {
 		}
 		for _, in := range substitutes {
 			s := swap{out, in}
-			if zones.gain(s) > 0 && (!found || cmp.Or(zones.gain(best)-zones.gain(s), compareActive(out, best.out), compareForDemotion(out, best.out)) < 0) {
+			better := cmp.Or(zones.gain(best)-zones.gain(s), compareActive(out, best.out), compareForDemotion(out, best.out)) < 0
+			if zones.gain(s) > 0 && (!found || better) {
 				best, found = s, true
 			}
 		}

@@ -119,7 +119,8 @@ func (r *Replica) applyStep(index uint64, s wire.Step) {
 	case wire.OpWant:
 		have.Wanted = s.Member.Wanted
 		m.Put(have)
-		r.peers.why = slices.DeleteFunc(slices.Clone(r.peers.why), func(x event.Reason) bool { return x.Peer == have.ID }) // outdated; the next plan has new ones
+		// The reasons about this member are outdated. The next plan has new ones.
+		r.peers.why = slices.DeleteFunc(slices.Clone(r.peers.why), func(x event.Reason) bool { return x.Peer == have.ID })
 	case wire.OpAnnounce:
 		a := *s.Announced
 		a.ID, a.Index = s.Member.ID, index

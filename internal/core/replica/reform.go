@@ -70,7 +70,7 @@ type Replayed struct {
 // Replay returns the membership after all entries of a stopped member's log, committed or
 // not. It writes nothing.
 func Replay(self cluster.Member, log Log, newest *raftpb.Snapshot) (out Replayed, err error) {
-	r, err := New(Config{Self: self, HeartbeatTicks: 1, ElectionTicks: 10, FirstSeq: 1, Logger: DiscardLogger()}, allCommitted{log}, newest)
+	r, err := New(Config{Self: self, HeartbeatTicks: 1, ElectionTicks: 10, FirstSeq: 1}, allCommitted{log}, newest)
 	if err != nil {
 		return out, err
 	}

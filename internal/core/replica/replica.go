@@ -25,7 +25,7 @@ type Config struct {
 
 	MaxGroupBytes   int   // maximum size of the commands in one entry; default 1 MiB
 	MaxPendingBytes int64 // size of the waiting commands above which a leader rejects forwarded ones; default 256 MiB
-	Logger          raft.Logger
+	Logger          Logger
 }
 
 // Replica is one member. It must be used by one goroutine only.

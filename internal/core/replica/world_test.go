@@ -137,7 +137,7 @@ func (n *node) start() {
 	n.boot++
 	cfg := Config{
 		Self: n.self, HeartbeatTicks: 1, ElectionTicks: 5, FirstSeq: n.boot<<32 | 1,
-		Policy: n.w.policy, MaxGroupBytes: 4 << 10, Logger: DiscardLogger(),
+		Policy: n.w.policy, MaxGroupBytes: 4 << 10,
 	}
 	if n.w.tune != nil {
 		n.w.tune(&cfg)

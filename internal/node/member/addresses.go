@@ -60,7 +60,7 @@ func (v *View) newAddress(peer wire.Hello) bool {
 }
 
 func (m *Member) setPeers() {
-	all := m.membership()
+	all := m.Membership()
 	maps.DeleteFunc(m.peerAddrs, func(id cluster.NodeID, addr string) bool {
 		mem, _ := all.Member(id)
 		_, removed := all.Tombstone(id)
@@ -74,7 +74,7 @@ func (m *Member) setPeers() {
 // this node's own address: that member's disk was lost, and this node has replaced it.
 func (m *Member) peers() map[cluster.NodeID]string {
 	peers := map[cluster.NodeID]string{}
-	all := m.membership()
+	all := m.Membership()
 	for _, mem := range slices.Concat(all.Leaving, all.Members) {
 		peers[mem.ID] = mem.PeerAddr
 	}

@@ -20,7 +20,7 @@ type ApplyJob struct {
 	Begin      *Start // the node has become a member
 	Apply      *replica.Apply
 	Checkpoint bool
-	Restore    *snapshot.Image
+	Restore    *snapshot.Snapshot
 	Restored   func() // called when Restore is done
 }
 

@@ -70,7 +70,7 @@ func (m *Member) checkApproval(node wire.Identity) *wire.JoinReply {
 		reply.Code, reply.Reason = event.CodeNoLeader, "the leader has just changed"
 		return reply
 	}
-	all := m.membership()
+	all := m.Membership()
 	if m.mayJoin(&all, node) {
 		return nil
 	}

@@ -74,6 +74,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		}
 		return "", "", 0
 	}
+	// The generation comes first: a member that a re-formed cluster has dropped has a tombstone
+	// too, but must learn that its disk may hold the only copy of some writes.
 	if code, why = v.checkGeneration(peer); code != "" {
 		return code, why, 0
 	}

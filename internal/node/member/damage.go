@@ -81,11 +81,11 @@ func (m *Member) logMaintained(j AppendJob) {
 
 // CurrentSnapshot returns the snapshot that this member would send, or nil. It may be deleted as
 // soon as another one is current.
-func (m *Member) CurrentSnapshot() *snapshot.Image { return m.snapshots.current.img }
+func (m *Member) CurrentSnapshot() *snapshot.Snapshot { return m.snapshots.current.img }
 
 // SnapshotFor acquires a snapshot with at least the given index, for a member whose own is damaged.
 // If there is none, it returns nil and begins to take one.
-func (m *Member) SnapshotFor(index uint64) (_ *snapshot.Image, release func()) {
+func (m *Member) SnapshotFor(index uint64) (_ *snapshot.Snapshot, release func()) {
 	img := m.snapshots.current.img
 	if img != nil && img.Index >= index {
 		return img, m.disk.Snapshots.Acquire(img)

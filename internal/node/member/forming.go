@@ -74,7 +74,7 @@ func (m *Member) callForFormation(c formation.Call) {
 // handleFormation responds to a peer's request about founding a cluster.
 func (m *Member) handleFormation(peer wire.Hello, req wire.Request, reply func(wire.Response)) {
 	if m.formation == nil {
-		reply(formation.RespondAsMember(m.state.Durable, m.membership(), req))
+		reply(formation.RespondAsMember(m.state.Durable, m.Membership(), req))
 		return
 	}
 	m.token++

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
@@ -99,8 +98,7 @@ func bootStill(t *testing.T, fs *crashfs.FS, imageBytes int64) (*still, error) {
 	s.m, err = New(Config{
 		Self: self, Epoch: 1, Cluster: "test", Mode: formation.Single, Nonce: make([]byte, 16),
 		Heartbeat: 100 * time.Millisecond, ElectionTicks: 10, SnapshotLogBytes: imageBytes, MaxPendingBytes: 1 << 20,
-		Disk:   Disk{Log: log, Snapshots: store, State: dir, Pin: pin, Machine: s.machine},
-		Logger: &raft.DefaultLogger{Logger: quietLog},
+		Disk: Disk{Log: log, Snapshots: store, State: dir, Pin: pin, Machine: s.machine},
 	}, s)
 	return s, err
 }
@@ -132,7 +130,7 @@ func (s *still) write() {
 	}
 }
 
-func (s *still) restore(img *snapshot.Image) error {
+func (s *still) restore(img *snapshot.Snapshot) error {
 	s.apply()
 	_, _, err := s.applier.RunBatch([]ApplyJob{{Restore: img, Restored: func() {}}})
 	s.restored = img.Index
@@ -167,7 +165,7 @@ func (s *still) Send(to cluster.NodeID, b *wire.Batch) {
 func (s *still) SetPeers(map[cluster.NodeID]string) {}
 func (s *still) Call(string, cluster.NodeID, wire.Request, time.Duration, func(wire.Response, wire.Hello, error)) {
 }
-func (s *still) Stream(cluster.NodeID, *snapshot.Image, *raftpb.Message, func(error)) {}
+func (s *still) Stream(cluster.NodeID, *snapshot.Snapshot, *raftpb.Message, func(error)) {}
 func (s *still) Append(j AppendJob) {
 	s.appends = append(s.appends, j)
 	if j.Compact > 0 {

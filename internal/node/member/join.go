@@ -114,7 +114,7 @@ func (m *Member) addLearner(j wire.Join, reply func(wire.JoinReply)) {
 		case wire.ChangeRefused:
 			out.Status = wire.JoinRefused
 		case wire.ChangeApplied:
-			all := m.membership()
+			all := m.Membership()
 			out.Status, out.Membership, out.Met = wire.JoinDone, &all, m.runs.known.runs()
 		}
 		reply(out)
@@ -133,7 +133,7 @@ func (m *Member) askLeader(req wire.Request, done func(wire.Response, error)) {
 
 // call sends a request to another node; see [Network.Call]. If the connection is
 // refused, the refusal is passed to [Member.Refused] before the callback runs.
-func (m *Member) call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done func(wire.Response, wire.Hello, error)) {
+func (m *Member) call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done CallDone) {
 	m.runtime.Call(addr, to, req, timeout, func(resp wire.Response, hello wire.Hello, err error) {
 		if r, ok := errors.AsType[*wire.Refusal](err); ok {
 			m.Refused(r)

@@ -13,9 +13,9 @@ import (
 // AppendJob is one job of the [Writer]: an Append, a compaction or a rotation.
 type AppendJob struct {
 	Append  replica.Append
-	Image   *snapshot.Image // the snapshot to restore, if the Append contains one
-	Compact uint64          // if not 0, remove the entries up to this index
-	Rotate  bool            // start a new segment
+	Image   *snapshot.Snapshot // the snapshot to restore, if the Append contains one
+	Compact uint64             // if not 0, remove the entries up to this index
+	Rotate  bool               // start a new segment
 }
 
 func (j *AppendJob) appends() bool { return j.Compact == 0 && !j.Rotate }
@@ -84,7 +84,7 @@ type Writer struct {
 	Log *raftlog.Log
 	// Restore makes the applier restore the state machine from a snapshot, after it has
 	// finished the jobs that are already queued. Restore returns when that is done.
-	Restore func(*snapshot.Image) error
+	Restore func(*snapshot.Snapshot) error
 	Send    func(cluster.NodeID, *wire.Batch)
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
@@ -26,7 +25,7 @@ type Config struct {
 	Expect  int      // number of founders, for formation.Dynamic
 	Nonce   []byte   // 16 random bytes
 	Version string   // version of the program, shown to peers
-	Tokens  [][]byte // peers must prove that they have one of them, and this node proves that it has the first; empty if no token is required
+	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
 	Features     cluster.Features // the features that this program supports
 	PeersTrusted bool             // every peer has shown a token or a certificate of the cluster's authority
@@ -41,7 +40,7 @@ type Config struct {
 	MaxPendingBytes  int64
 
 	Disk   Disk
-	Logger raft.Logger
+	Logger replica.Logger
 }
 
 // Member is one node. It must be used by one goroutine only.
@@ -199,12 +198,11 @@ func (m *Member) LinkChanged(id cluster.NodeID, e wire.LinkEvent) {
 }
 
 // The following methods call the replica's methods with the same names. The node must be
-// InCluster, except for Membership.
+// InCluster.
 
 func (m *Member) Propose(cmd []byte) (seq uint64)  { return m.rep.Propose(cmd) }
 func (m *Member) CancelProposal(seq uint64) bool   { return m.rep.CancelProposal(seq) }
 func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
-func (m *Member) Membership() cluster.Membership   { return m.membership() }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
 
 // ProposeInTerm calls [replica.Replica.ProposeInTerm].
@@ -315,7 +313,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 // its first snapshot, a member knows the others only from the response to its join.
 func (m *Member) withLeaderName(e event.Event) event.Event {
 	if l, ok := e.(event.LeaderChanged); ok && l.Name == "" && l.Leader != 0 {
-		all := m.membership()
+		all := m.Membership()
 		mem, _ := all.Member(l.Leader)
 		l.Name = mem.Name
 		return l

@@ -1,8 +1,6 @@
 package member
 
 import (
-	"io"
-	"log"
 	"testing"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -12,8 +10,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
-
-var quietLog = log.New(io.Discard, "", 0)
 
 func (s *still) propose(n int) {
 	s.t.Helper()

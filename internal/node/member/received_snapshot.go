@@ -13,7 +13,7 @@ import (
 
 // SnapshotReceived handles a snapshot and its raft message from a peer. The snapshot is held
 // until release is called.
-func (m *Member) SnapshotReceived(peer wire.Hello, img *snapshot.Image, release func(), message []byte) {
+func (m *Member) SnapshotReceived(peer wire.Hello, img *snapshot.Snapshot, release func(), message []byte) {
 	x := m.snapshotMessage(peer, message)
 	meta := x.GetSnapshot().GetMetadata()
 	switch {
@@ -63,7 +63,7 @@ func (m *Member) snapshotMessage(peer wire.Hello, message []byte) *raftpb.Messag
 	return x
 }
 
-func (m *Member) offerSnapshot(x *raftpb.Message, img *snapshot.Image, release func()) {
+func (m *Member) offerSnapshot(x *raftpb.Message, img *snapshot.Snapshot, release func()) {
 	s := &m.snapshots
 	switch have := s.received.img; {
 	case s.installing || have != nil && img.Index < have.Index:

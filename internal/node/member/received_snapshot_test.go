@@ -22,7 +22,7 @@ func (s *still) offered(meta snapshot.Meta) (wire.Hello, []byte) {
 	_, term := s.m.Leader()
 	b, err := proto.Marshal(&raftpb.Message{
 		Type: raftpb.MsgSnap.Enum(), From: new(uint64(leader5)), To: new(uint64(s.m.cfg.Self.NodeID)), Term: new(term + 1),
-		Snapshot: raftSnapshot(&snapshot.Image{Meta: meta}),
+		Snapshot: raftSnapshot(&snapshot.Snapshot{Meta: meta}),
 	})
 	must(s.t, err)
 	return wire.Hello{Self: wire.Identity{NodeID: leader5}}, b
@@ -31,7 +31,7 @@ func (s *still) offered(meta snapshot.Meta) (wire.Hello, []byte) {
 // meta is that of an image of this cluster at an index.
 func (s *still) meta(index uint64) snapshot.Meta {
 	conf := &raftpb.ConfState{Voters: []uint64{uint64(leader5), uint64(s.m.cfg.Self.NodeID)}}
-	return snapshot.Meta{Index: index, Term: 2, ConfState: conf, Membership: s.m.membership()}
+	return snapshot.Meta{Index: index, Term: 2, ConfState: conf, Membership: s.m.Membership()}
 }
 
 // An image is refused as older than what this member has. Its leader believes

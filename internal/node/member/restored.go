@@ -98,16 +98,12 @@ func (m *Member) finishRestore() error {
 	}
 	next := m.state
 	next.Restored, next.Begun = nil, next.Founded
-	if err := m.disk.State.SaveState(next); err != nil {
-		return err
-	}
-	m.state = next
-	return nil
+	return m.store(next)
 }
 
 // recordFounders makes the founders the voters of the restored snapshot.
 func (m *Member) recordFounders() error {
-	meta, err := genesisMeta(&m.state)
+	meta, err := GenesisMeta(m.state.Genesis, m.state.ClusterID)
 	if err != nil {
 		return err
 	}
@@ -120,7 +116,7 @@ func (m *Member) recordFounders() error {
 func (m *Member) dropRestored() error {
 	m.runtime.Warn("this node takes the current data of the cluster instead of the restored data",
 		errors.New("a cluster that was founded from the same snapshot is already running"))
-	if err := beginLog(m.disk.Log, 0, 0, hardState(0, 0)); err != nil {
+	if err := BeginLog(m.disk.Log, 0, 0, hardState(0, 0)); err != nil {
 		return err
 	}
 	return m.disk.Snapshots.Clear()

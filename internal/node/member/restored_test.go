@@ -39,7 +39,7 @@ func restoredDisk(t *testing.T, founded bool) *crashfs.FS {
 	must(t, err)
 	log, err := raftlog.Open(dir.LogPath(), raftlog.Options{FS: fs})
 	must(t, err)
-	must(t, beginLog(log, restoredIndex, GenesisTerm, hardState(GenesisTerm, restoredIndex)))
+	must(t, BeginLog(log, restoredIndex, GenesisTerm, hardState(GenesisTerm, restoredIndex)))
 
 	state := State{
 		Durable:  formation.Durable{Stage: wire.InCluster, ClusterID: wire.GenesisID(both.Encode()), Backup: "monday"},

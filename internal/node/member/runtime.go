@@ -29,11 +29,14 @@ type Network interface {
 	SetPeers(addrs map[cluster.NodeID]string)
 	// Call sends a request to the node at addr. If to is not 0, only the member with that
 	// ID may respond. If the node refuses the connection, the error is a *wire.Refusal.
-	Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done func(wire.Response, wire.Hello, error))
+	Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done CallDone)
 	// Stream sends a snapshot with its raft message. The error is nil if the receiver has
 	// all of it.
-	Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message, done func(error))
+	Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message, done func(error))
 }
+
+// CallDone receives the response to a request with the Hello of the node that sent it, or an error.
+type CallDone = func(wire.Response, wire.Hello, error)
 
 // Workers carry out slow work, and wait for timers.
 type Workers interface {

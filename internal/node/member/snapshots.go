@@ -36,11 +36,11 @@ type snapshots struct {
 
 // heldSnapshot is a snapshot that is not deleted until it is released.
 type heldSnapshot struct {
-	img     *snapshot.Image // nil if there is none
+	img     *snapshot.Snapshot // nil if there is none
 	release func()
 }
 
-func (h *heldSnapshot) set(img *snapshot.Image, release func()) {
+func (h *heldSnapshot) set(img *snapshot.Snapshot, release func()) {
 	if h.release != nil {
 		h.release()
 	}

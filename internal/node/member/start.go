@@ -56,7 +56,7 @@ func (m *Member) checkDisk() error {
 
 // finishInstall finishes the installation of a received snapshot that a crash has
 // interrupted, or rebuilds an empty state machine. Package repair has verified the snapshot.
-func (m *Member) finishInstall(img *snapshot.Image) error {
+func (m *Member) finishInstall(img *snapshot.Snapshot) error {
 	if err := fitLog(m.disk.Log, img); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (m *Member) finishInstall(img *snapshot.Image) error {
 
 // fitLog resets the log to begin after the snapshot, if the log ends before the snapshot's
 // index or has another term there.
-func fitLog(log *raftlog.Log, img *snapshot.Image) error {
+func fitLog(log *raftlog.Log, img *snapshot.Snapshot) error {
 	term, err := log.Term(img.Index)
 	if err == nil && term == img.Term || img.Index+1 < log.FirstIndex() {
 		return nil
@@ -80,15 +80,15 @@ func fitLog(log *raftlog.Log, img *snapshot.Image) error {
 	if old := log.HardState(); old.GetTerm() >= img.Term {
 		hs = &raftpb.HardState{Term: old.Term, Vote: old.Vote, Commit: new(max(old.GetCommit(), img.Index))}
 	}
-	if err := beginLog(log, img.Index, img.Term, hs); err != nil {
+	if err := BeginLog(log, img.Index, img.Term, hs); err != nil {
 		return fmt.Errorf("begin the log after the snapshot at index %d: %w", img.Index, err)
 	}
 	return nil
 }
 
-// beginLog replaces the log by an empty one that begins after the entry with the given
+// BeginLog replaces the log by an empty one that begins after the entry with the given
 // index and term.
-func beginLog(log *raftlog.Log, index, term uint64, hs *raftpb.HardState) error {
+func BeginLog(log *raftlog.Log, index, term uint64, hs *raftpb.HardState) error {
 	return log.Append([]raftlog.Batch{{Reset: &raftlog.Mark{Index: index, Term: term}, HardState: hs, Sync: true}})
 }
 
@@ -113,7 +113,7 @@ func (m *Member) writeGenesis() error {
 		}
 	}
 	if m.disk.Log.LastIndex() == 0 {
-		if err := beginLog(m.disk.Log, GenesisIndex, GenesisTerm, hardState(GenesisTerm, GenesisIndex)); err != nil {
+		if err := BeginLog(m.disk.Log, GenesisIndex, GenesisTerm, hardState(GenesisTerm, GenesisIndex)); err != nil {
 			return fmt.Errorf("begin the log: %w", err)
 		}
 	}
@@ -122,7 +122,7 @@ func (m *Member) writeGenesis() error {
 
 // WriteGenesisSnapshot writes the first snapshot of the cluster that a node has founded.
 func WriteGenesisSnapshot(store *snapshot.Store, state *State) error {
-	meta, err := genesisMeta(state)
+	meta, err := GenesisMeta(state.Genesis, state.ClusterID)
 	if err != nil {
 		return err
 	}
@@ -134,9 +134,9 @@ func WriteGenesisSnapshot(store *snapshot.Store, state *State) error {
 	return err
 }
 
-// genesisMeta describes the first snapshot of the cluster that a node has founded.
-func genesisMeta(state *State) (snapshot.Meta, error) {
-	g, err := wire.DecodeGenesis(state.Genesis)
+// GenesisMeta describes the first snapshot of the cluster that was founded with a genesis record.
+func GenesisMeta(genesis []byte, id cluster.ClusterID) (snapshot.Meta, error) {
+	g, err := wire.DecodeGenesis(genesis)
 	if err != nil {
 		return snapshot.Meta{}, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -144,8 +144,7 @@ func genesisMeta(state *State) (snapshot.Meta, error) {
 	for _, f := range g.Founders {
 		conf.Voters = append(conf.Voters, uint64(f.NodeID))
 	}
-	members := g.Membership(state.ClusterID)
-	return snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: members}, nil
+	return snapshot.Meta{Index: GenesisIndex, Term: GenesisTerm, ConfState: conf, Membership: g.Membership(id)}, nil
 }
 
 // bootBits is the number of low bits of a request number that hold a counter, which is
@@ -185,7 +184,7 @@ func (m *Member) startReplica() error {
 }
 
 // raftSnapshot returns the metadata of a snapshot in raft's form, or nil for nil.
-func raftSnapshot(img *snapshot.Image) *raftpb.Snapshot {
+func raftSnapshot(img *snapshot.Snapshot) *raftpb.Snapshot {
 	if img == nil {
 		return nil
 	}

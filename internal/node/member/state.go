@@ -86,14 +86,23 @@ func (m *Member) load() error {
 	return m.loadPin()
 }
 
-// save saves the state. If that fails, it ends the member and returns false.
-func (m *Member) save(next State) bool {
+// store saves the state. The member uses the new state only after it is durable, so that it never
+// tells a peer something that a crash could take back.
+func (m *Member) store(next State) error {
 	if err := m.disk.State.SaveState(next); err != nil {
-		m.fail(err)
-		return false
+		return err
 	}
 	m.state = next
-	return true
+	return nil
+}
+
+// save is like store, but ends the member and returns false if the state can't be saved.
+func (m *Member) save(next State) bool {
+	err := m.store(next)
+	if err != nil {
+		m.fail(err)
+	}
+	return err == nil
 }
 
 func (m *Member) saveBegun() error {
@@ -102,11 +111,7 @@ func (m *Member) saveBegun() error {
 	}
 	next := m.state
 	next.Begun = true
-	if err := m.disk.State.SaveState(next); err != nil {
-		return err
-	}
-	m.state = next
-	return nil
+	return m.store(next)
 }
 
 // generation returns the cluster's generation, which rises whenever the cluster is

@@ -69,7 +69,7 @@ func (m *Member) publish() {
 func (m *Member) newView() *View {
 	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}
-	v.Membership = m.membership()
+	v.Membership = m.Membership()
 	v.Membership.Outcomes = nil
 	if m.formation != nil {
 		v.Stage = m.formation.Stage()
@@ -102,9 +102,9 @@ func (m *Member) newView() *View {
 	return v
 }
 
-// membership returns the membership at the applied index. Before the first snapshot has
+// Membership returns the membership at the applied index. Before the first snapshot has
 // arrived, it returns the membership at the time when this node was added.
-func (m *Member) membership() cluster.Membership {
+func (m *Member) Membership() cluster.Membership {
 	if m.rep != nil {
 		if all := m.rep.Membership(); len(all.Members) > 0 {
 			return all

@@ -159,8 +159,7 @@ func TestOtherNodeSaysID(t *testing.T) {
 	d := open(t, fs, "a")
 	_ = d.Close()
 	_, err := Open(path, Options{FS: fs, Name: "b"})
-	other, ok := errors.AsType[*OtherNodeError](err)
-	if !ok || other.ID != d.Identity().Incarnation.NodeID() || !strings.Contains(err.Error(), other.ID.String()) {
+	if !errors.Is(err, ErrOtherNode) || !strings.Contains(err.Error(), d.Identity().Incarnation.NodeID().String()) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
@@ -103,11 +104,7 @@ func write(fs fsys.FS, room *diskio.Room, path string, b []byte) error {
 	if err != nil {
 		return err
 	}
-	err = f.Sync()
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	return err
+	return cmp.Or(f.Sync(), f.Close())
 }
 
 // readAll reads a file. It returns [ErrDamaged] if the file is unreadable or exceeds maxDocument.

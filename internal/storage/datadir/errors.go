@@ -3,8 +3,6 @@ package datadir
 import (
 	"errors"
 	"fmt"
-
-	"github.com/musterhq/muster/cluster"
 )
 
 var (
@@ -13,8 +11,7 @@ var (
 	ErrInUse = errors.New("data directory is in use")
 	// ErrForeign is returned if the directory has files but no identity.
 	ErrForeign = errors.New("not a muster data directory")
-	// ErrOtherNode is returned if the directory belongs to a node with another name. The
-	// error is an [*OtherNodeError].
+	// ErrOtherNode is returned if the directory belongs to a node with another name.
 	ErrOtherNode = errors.New("data directory of another node")
 	// ErrDamaged is returned if the content of a file has changed or can't be read.
 	ErrDamaged = errors.New("damaged file")
@@ -28,22 +25,6 @@ var (
 	// ErrOccupied is returned by [Assemble] if the directory is not empty.
 	ErrOccupied = errors.New("directory not empty")
 )
-
-// OtherNodeError is an [ErrOtherNode] with the names of both nodes.
-type OtherNodeError struct {
-	Path string
-	Want string // the name that Open was called with
-	Name string // the name of the node that the directory belongs to
-	ID   cluster.NodeID
-}
-
-func (e *OtherNodeError) Error() string {
-	return fmt.Sprintf("%s is the %s: it belongs to %q (member %s), not to %q; start %q with a directory of its own, or this one under the name %q",
-		e.Path, ErrOtherNode, e.Name, e.ID, e.Want, e.Want, e.Name)
-}
-
-// Is makes errors.Is(err, ErrOtherNode) true.
-func (e *OtherNodeError) Is(target error) bool { return target == ErrOtherNode }
 
 func damaged(path, reason string) error {
 	return fmt.Errorf("%w %s: %s", ErrDamaged, path, reason)

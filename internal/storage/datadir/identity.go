@@ -74,7 +74,8 @@ func load(fs fsys.FS, path, name string) (record, error) {
 		return record{}, damaged(file, "the ID of the directory or its count of starts is invalid")
 	}
 	if name != "" && r.Name != "" && r.Name != name {
-		return record{}, &OtherNodeError{Path: path, Want: name, Name: r.Name, ID: r.Incarnation.NodeID()}
+		return record{}, fmt.Errorf("%s is the %w: it belongs to %q (member %s), not to %q; start %q with a directory of its own, "+
+			"or this one under the name %q", path, ErrOtherNode, r.Name, r.Incarnation.NodeID(), name, name, r.Name)
 	}
 	if r.Name == "" {
 		r.Name = name

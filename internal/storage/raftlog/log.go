@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -58,9 +59,7 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.FS == nil {
-		o.FS = fsys.OS
-	}
+	o.FS = cmp.Or(o.FS, fsys.OS)
 	if o.SegmentBytes <= 0 {
 		o.SegmentBytes = 64 << 20
 	}

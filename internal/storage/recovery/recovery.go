@@ -91,10 +91,7 @@ func ForceNew(dir string, opt Options) (Outcome, error) {
 		return Outcome{}, err
 	}
 	out, err := p.forceNew(opt)
-	if cerr := p.close(); err == nil {
-		err = cerr
-	}
-	return out, err
+	return out, cmp.Or(err, p.close())
 }
 
 // stopped is the open data directory of a stopped member.

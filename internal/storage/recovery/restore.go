@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"crypto/rand"
 	"fmt"
 
@@ -77,7 +78,7 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 // snapshot. raw is the encoded genesis record, which names the first member.
 // write is the callback of [Restore].
 func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (*snapshot.Snapshot, error) {
-	g, err := wire.DecodeGenesis(raw)
+	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {
 		return nil, err
 	}
@@ -97,10 +98,7 @@ func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (*sna
 	case index <= member.GenesisIndex:
 		return nil, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
 	}
-	meta := snapshot.Meta{
-		Index: index, Term: member.GenesisTerm, Membership: g.Membership(wire.GenesisID(raw)),
-		ConfState: &raftpb.ConfState{Voters: []uint64{uint64(g.Founders[0].NodeID)}},
-	}
+	meta.Index = index
 	snap, err := draft.Commit(meta)
 	if err != nil {
 		return nil, err
@@ -109,14 +107,8 @@ func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (*sna
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
-	err = log.Append([]raftlog.Batch{{
-		Reset:     &raftlog.Mark{Index: index, Term: meta.Term},
-		HardState: &raftpb.HardState{Term: new(meta.Term), Commit: new(index)}, Sync: true,
-	}})
-	if cerr := log.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
+	err = member.BeginLog(log, index, meta.Term, &raftpb.HardState{Term: new(meta.Term), Commit: new(index)})
+	if err = cmp.Or(err, log.Close()); err != nil {
 		return nil, fmt.Errorf("begin the log: %w", err)
 	}
 	return snap, nil

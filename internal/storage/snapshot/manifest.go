@@ -120,7 +120,7 @@ func (m manifest) portable() manifest {
 	return m
 }
 
-func (m *manifest) total() (n int64) {
+func (m manifest) total() (n int64) {
 	for _, f := range m.Files {
 		n += f.Size
 	}

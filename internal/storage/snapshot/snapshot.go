@@ -36,10 +36,7 @@ func dirName(index, term uint64) string { return fmt.Sprintf("image-%016x-%016x"
 func (s *Snapshot) Dir() string { return filepath.Join(s.dir, dataDir) }
 
 // Size returns the total size of the files in bytes.
-func (s *Snapshot) Size() int64 {
-	m := s.manifest()
-	return m.total()
-}
+func (s *Snapshot) Size() int64 { return s.manifest().total() }
 
 // changed returns the error for a file that differs from the manifest.
 func changed(name string, f File, size int64, sum uint32) error {
@@ -83,6 +80,3 @@ func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
 	}
 	return s, s.noteDamage(s.verifySizes())
 }
-
-// Image is the former name of Snapshot.
-type Image = Snapshot

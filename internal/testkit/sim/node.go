@@ -8,7 +8,6 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
-	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -209,8 +208,7 @@ func (p *process) boot() error {
 		Heartbeat: heartbeat, ElectionTicks: electionTicks,
 		Policy:           w.plan.policy,
 		SnapshotLogBytes: w.plan.snapshotBytes, MaxPendingBytes: 1 << 20,
-		Disk:   member.Disk{Log: p.log, Snapshots: p.store, State: dir, Machine: p.machine, Opened: opened},
-		Logger: replica.DiscardLogger(),
+		Disk: member.Disk{Log: p.log, Snapshots: p.store, State: dir, Machine: p.machine, Opened: opened},
 	}, p)
 	if err != nil {
 		return err

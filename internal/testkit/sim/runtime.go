@@ -86,7 +86,7 @@ func (p *process) written(jobs []member.AppendJob) {
 
 // restore applies what is pending and then replaces the state machine's data by a
 // snapshot.
-func (p *process) restore(img *snapshot.Image) error {
+func (p *process) restore(img *snapshot.Snapshot) error {
 	p.applies = append(p.applies, member.ApplyJob{Restore: img, Restored: func() {}})
 	p.applied = img.Index
 	return p.applyAll()

@@ -18,7 +18,7 @@ import (
 const streamAttempts = 3
 
 // Stream implements member.Network.
-func (p *process) Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Message, done func(error)) {
+func (p *process) Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
 	message, err := proto.Marshal(m)
 	if err != nil {
 		p.node.w.fail("%s: encode a snapshot message: %v", p, err)
@@ -32,7 +32,7 @@ func (p *process) Stream(to cluster.NodeID, img *snapshot.Image, m *raftpb.Messa
 type stream struct {
 	from    *process
 	to      cluster.NodeID
-	img     *snapshot.Image
+	img     *snapshot.Snapshot
 	message []byte
 	done    func(error)
 	tries   int
