@@ -57,7 +57,8 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	}
 	s := &starting{cfg: cfg, machine: machine, fs: fsys.FromContext(ctx), room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
 	slow := time.AfterFunc(slowStart, func() {
-		cfg.Logger.Warn(fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart), "data_dir", cfg.DataDir)
+		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
+		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
 	})
 	defer slow.Stop()
 	n, err := s.start()

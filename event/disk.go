@@ -76,5 +76,6 @@ func (LeaderSlow) Kind() string { return "leader_slow" }
 
 // Text implements [Event].
 func (e LeaderSlow) Text() string {
-	return fmt.Sprintf("transferring leadership to %s: the last %d writes to the log of this member took %s each, and other members were quicker", e.Name, e.Writes, Span(e.Took))
+	return fmt.Sprintf("transferring leadership to %s: the last %d writes to the log of this member took %s each, "+
+		"and other members were quicker", e.Name, e.Writes, Span(e.Took))
 }

@@ -237,7 +237,8 @@ func (SnapshotSending) Kind() string { return "snapshot_sending" }
 // Text implements [Event].
 func (e SnapshotSending) Text() string {
 	if e.Err != "" {
-		return fmt.Sprintf("snapshot at index %d to %s failed after %d of %d bytes: %s", e.Index, nameOr(e.Name, e.To), e.Sent, e.Total, e.Err)
+		return fmt.Sprintf("snapshot at index %d to %s failed after %d of %d bytes: %s",
+			e.Index, nameOr(e.Name, e.To), e.Sent, e.Total, e.Err)
 	}
 	return fmt.Sprintf("snapshot at index %d to %s: %d of %d bytes", e.Index, nameOr(e.Name, e.To), e.Sent, e.Total)
 }
@@ -260,7 +261,8 @@ func (SnapshotReceiving) Kind() string { return "snapshot_receiving" }
 // Text implements [Event].
 func (e SnapshotReceiving) Text() string {
 	if e.Err != "" {
-		return fmt.Sprintf("snapshot at index %d from %s stopped at %d of %d bytes: %s", e.Index, nameOr(e.Name, e.From), e.Have, e.Total, e.Err)
+		return fmt.Sprintf("snapshot at index %d from %s stopped at %d of %d bytes: %s",
+			e.Index, nameOr(e.Name, e.From), e.Have, e.Total, e.Err)
 	}
 	return fmt.Sprintf("snapshot at index %d from %s: %d of %d bytes", e.Index, nameOr(e.Name, e.From), e.Have, e.Total)
 }
@@ -335,5 +337,6 @@ func (Reformed) Kind() string { return "reformed" }
 
 // Text implements [Event].
 func (e Reformed) Text() string {
-	return fmt.Sprintf("the cluster was re-formed with %s as its only member, and %d others were dropped: generation %d begins at index %d", e.Name, e.Lost, e.Generation, e.Index)
+	return fmt.Sprintf("the cluster was re-formed with %s as its only member, and %d others were dropped: "+
+		"generation %d begins at index %d", e.Name, e.Lost, e.Generation, e.Index)
 }

@@ -19,5 +19,6 @@ func (GenesisAbandoned) Kind() string { return "genesis_abandoned" }
 
 // Text implements [Event].
 func (e GenesisAbandoned) Text() string {
-	return fmt.Sprintf("abandoned the founding of cluster %s: an operator says that %s will not come back", e.Cluster, strings.Join(e.Gone, ", "))
+	return fmt.Sprintf("abandoned the founding of cluster %s: an operator says that %s will not come back",
+		e.Cluster, strings.Join(e.Gone, ", "))
 }

@@ -36,7 +36,8 @@ func unchanged(dir string, before map[string][]byte) error {
 		return err
 	}
 	if !slices.Equal(slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after))) {
-		return fmt.Errorf("files of the checkpoint were added or removed: %v, then %v", slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
+		return fmt.Errorf("files of the checkpoint were added or removed: %v, then %v",
+			slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
 	}
 	for name := range before {
 		if !bytes.Equal(before[name], after[name]) {

@@ -182,7 +182,9 @@ func TestMachineFindsFaults(t *testing.T) {
 		}}},
 	} {
 		t.Run(x.promise, func(t *testing.T) {
-			w := &harness{tempDir: t.TempDir, MachineTest: MachineTest{State: journalState, Command: func(i int) []byte { return fmt.Appendf(nil, "c%d", i) }}}
+			w := &harness{tempDir: t.TempDir, MachineTest: MachineTest{State: journalState, Command: func(i int) []byte {
+				return fmt.Appendf(nil, "c%d", i)
+			}}}
 			w.New = func() statemachine.Machine {
 				instances++
 				return &faulty{open: x.fault.open, apply: x.fault.apply, restore: x.fault.restore, durable: x.fault.durable}

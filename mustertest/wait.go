@@ -144,7 +144,8 @@ func (c *Cluster) Describe() string {
 	for _, name := range c.Running() {
 		m := c.Member(name)
 		s := m.Status()
-		fmt.Fprintf(&b, "%s: %s %s %s, term %d, leader %s, applied %d of %d committed", name, s.Stage, s.State, s.Self.Role, s.Term, s.Leader, s.Applied, s.Committed)
+		fmt.Fprintf(&b, "%s: %s %s %s, term %d, leader %s, applied %d of %d committed",
+			name, s.Stage, s.State, s.Self.Role, s.Term, s.Leader, s.Applied, s.Committed)
 		if err := m.Err(); err != nil {
 			fmt.Fprintf(&b, ", stopped: %v", err)
 		}

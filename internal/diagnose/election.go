@@ -148,7 +148,8 @@ func ballotText(b cluster.Ballot, self cluster.NodeID, name func(cluster.NodeID)
 	case !b.Granted:
 		did = "did not vote for"
 	}
-	return fmt.Sprintf("%s %s %s in term %d (asked %s ago%s)", who(b.Voter), did, who(b.Candidate), b.Term, event.Span(b.Ago), refusalText(b))
+	return fmt.Sprintf("%s %s %s in term %d (asked %s ago%s)", who(b.Voter), did, who(b.Candidate), b.Term,
+		event.Span(b.Ago), refusalText(b))
 }
 
 func refusalText(b cluster.Ballot) string {

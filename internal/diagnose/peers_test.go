@@ -51,7 +51,8 @@ func TestSuccessorAtTheAddress(t *testing.T) {
 	if r := whyLink(s, p, cluster.Link{Peer: 2}); r.Code != "other_node_there" {
 		t.Errorf("%+v", r)
 	}
-	s.Membership.Members = append(s.Membership.Members, cluster.Member{ID: 3, Name: "n2", PeerAddr: "n2:1", Role: cluster.Learner, Replaces: 2})
+	s.Membership.Members = append(s.Membership.Members,
+		cluster.Member{ID: 3, Name: "n2", PeerAddr: "n2:1", Role: cluster.Learner, Replaces: 2})
 	if r := whyLink(s, p, cluster.Link{Peer: 2}); r.Code != "" {
 		t.Errorf("%+v", r)
 	}

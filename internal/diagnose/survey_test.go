@@ -15,7 +15,8 @@ func seenBy(heard string, links ...string) (*State, map[cluster.NodeID]*cluster.
 	s := &State{}
 	ids := map[string]cluster.NodeID{"a": 1, "b": 2, "c": 3}
 	for _, name := range []string{"a", "b", "c"} {
-		s.Membership.Members = append(s.Membership.Members, cluster.Member{ID: ids[name], Name: name, Role: cluster.Voter, PeerAddr: name + ":1"})
+		s.Membership.Members = append(s.Membership.Members,
+			cluster.Member{ID: ids[name], Name: name, Role: cluster.Voter, PeerAddr: name + ":1"})
 	}
 	seen := map[cluster.NodeID]*cluster.Reach{}
 	for from, id := range ids {

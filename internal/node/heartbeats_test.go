@@ -20,7 +20,8 @@ func heard(word string) *raftpb.Message {
 }
 
 func told(m *raftpb.Message) string {
-	return fmt.Sprintf("%c%d%s", map[raftpb.MessageType]rune{raftpb.MsgHeartbeat: 'b', raftpb.MsgHeartbeatResp: 'r', raftpb.MsgApp: 'a'}[m.GetType()], m.GetTerm(), m.GetContext())
+	return fmt.Sprintf("%c%d%s", map[raftpb.MessageType]rune{raftpb.MsgHeartbeat: 'b', raftpb.MsgHeartbeatResp: 'r',
+		raftpb.MsgApp: 'a'}[m.GetType()], m.GetTerm(), m.GetContext())
 }
 
 // TestStaleBeats: of the heartbeats that wait the newest is left, and the newest

@@ -80,7 +80,8 @@ func (s *streams) transfers(now time.Time, limit int64) (out []diagnose.Transfer
 		out = append(out, diagnose.Transfer{Peer: to, Index: f.index, Err: f.err, Age: now.Sub(f.when)})
 	}
 	if f := s.receiveErr; f != nil {
-		out = append(out, diagnose.Transfer{Peer: f.from, Incoming: true, Err: f.err, NoSpace: errors.Is(f.err, snapshot.ErrNoSpace), Age: now.Sub(f.when)})
+		out = append(out, diagnose.Transfer{Peer: f.from, Incoming: true, Err: f.err,
+			NoSpace: errors.Is(f.err, snapshot.ErrNoSpace), Age: now.Sub(f.when)})
 	}
 	return out
 }

@@ -88,7 +88,8 @@ func (r *refusals) own(now time.Time) (out []diagnose.Refusal) {
 	defer r.mu.Unlock()
 	for k, x := range r.last {
 		if !k.byPeer && !x.solved && x.recent(now) {
-			out = append(out, diagnose.Refusal{ID: k.id, Name: x.name, Addr: k.addr, Code: x.code, Cause: x.reason, Attempts: x.attempt, Age: now.Sub(x.last)})
+			out = append(out, diagnose.Refusal{ID: k.id, Name: x.name, Addr: k.addr, Code: x.code, Cause: x.reason,
+				Attempts: x.attempt, Age: now.Sub(x.last)})
 		}
 	}
 	slices.SortFunc(out, func(a, b diagnose.Refusal) int {

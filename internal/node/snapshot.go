@@ -41,7 +41,8 @@ func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Me
 	n.wg.Go(func() {
 		err := n.stream(to, img, m)
 		p, _ := n.streams.progressTo(to)
-		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: p.at, Total: img.Size(), Done: err == nil, Err: errorText(err)})
+		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: p.at, Total: img.Size(),
+			Done: err == nil, Err: errorText(err)})
 		n.streams.ended(to, img.Index, err)
 		n.call(func() { done(err) })
 	})
@@ -104,7 +105,8 @@ func (x *handler) Snapshot(ctx context.Context, peer wire.Hello, conn net.Conn) 
 		n.streams.receive(from, progress{index: meta.Index, at: have, total: total})
 		index = meta.Index
 		if throttle.due(have, total, time.Now()) {
-			n.emit(event.SnapshotReceiving{From: from, Name: peer.Self.Name, Index: meta.Index, Have: have, Total: total, Done: have == total})
+			n.emit(event.SnapshotReceiving{From: from, Name: peer.Self.Name, Index: meta.Index, Have: have,
+				Total: total, Done: have == total})
 		}
 	}
 	img, message, err := n.cfg.Disk.Snapshots.Receive(ctx, conn, received)

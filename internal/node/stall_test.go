@@ -81,7 +81,8 @@ func startNode(t *testing.T, net *transport.Memory, i int, fs *crashfs.FS) (*tes
 	h.Node, err = Start(Config{
 		Config: member.Config{
 			Self:  wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: name, PeerAddr: name + ":1"},
-			Epoch: id.Epoch, Boots: id.Boots, Cluster: "c", Mode: formation.Static, Seeds: []string{"n1:1", "n2:1", "n3:1"}, Nonce: make([]byte, 16),
+			Epoch: id.Epoch, Boots: id.Boots, Cluster: "c", Mode: formation.Static,
+			Seeds: []string{"n1:1", "n2:1", "n3:1"}, Nonce: make([]byte, 16),
 			Heartbeat: 20 * time.Millisecond, ElectionTicks: 10, SnapshotLogBytes: 1 << 30, MaxPendingBytes: 1 << 20,
 			Disk: member.Disk{Log: log, Snapshots: images, State: dir, Machine: h.machine},
 		},

@@ -50,7 +50,8 @@ func (n *Node) state(v *member.View) *diagnose.State {
 			l.Heard = now.Sub(p.Heard).Milliseconds()
 		}
 		s.Reach.Links = append(s.Reach.Links, l)
-		s.Peers = append(s.Peers, diagnose.Peer{Link: l, Addr: p.Addr, Refusal: p.Refusal, OwnRefusal: p.OwnRefusal, ClockAhead: n.clocks.ahead(p.ID)})
+		s.Peers = append(s.Peers, diagnose.Peer{Link: l, Addr: p.Addr, Refusal: p.Refusal, OwnRefusal: p.OwnRefusal,
+			ClockAhead: n.clocks.ahead(p.ID)})
 	}
 	for _, x := range n.sources {
 		x.mu.Lock()

@@ -94,7 +94,9 @@ func distinct(ids []wire.Identity) []wire.Identity {
 func (f *Formation) resolveNames(gone []string) ([]wire.Identity, error) {
 	var resolved []wire.Identity
 	for _, name := range gone {
-		matches := slices.DeleteFunc(f.affectedFounders(), func(x wire.Identity) bool { return x.Name != name && x.Incarnation.String() != name })
+		matches := slices.DeleteFunc(f.affectedFounders(), func(x wire.Identity) bool {
+			return x.Name != name && x.Incarnation.String() != name
+		})
 		silent := slices.DeleteFunc(slices.Clone(matches), f.isLive)
 		switch {
 		case len(matches) == 0:
@@ -127,7 +129,8 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		}
 		if p := f.find(x.PeerAddr); p != nil && p.unanswered() {
 			f.probeAll()
-			return nack(wire.CodeBeingAsked, "this node is still checking whether %s at %s responds; try again in a few seconds", x.Name, x.PeerAddr)
+			return nack(wire.CodeBeingAsked, "this node is still checking whether %s at %s responds; try again in a few seconds",
+				x.Name, x.PeerAddr)
 		}
 		live := f.livePeer(x)
 		isNamed := slices.ContainsFunc(named, func(o wire.Identity) bool { return sameIncarnation(o, x) })
@@ -135,10 +138,12 @@ func (f *Formation) checkGone(named []wire.Identity) error {
 		case isNamed && live != nil:
 			return nack(codeStillThere, "%s (incarnation %s) still responds, so it is not gone", x.Name, x.Incarnation)
 		case live != nil && live.inCluster(f.cfg.Cluster) && !f.accepted.Has(x.Incarnation):
-			return nack(codeClusterExists, "%s (incarnation %s) is in cluster %s and was a founder in an earlier attempt, which may have founded that cluster; "+
-				"start this node with an empty data directory so that it joins", x.Name, x.Incarnation, live.hello.ClusterID)
+			return nack(codeClusterExists, "%s (incarnation %s) is in cluster %s and was a founder in an earlier attempt, "+
+				"which may have founded that cluster; start this node with an empty data directory so that it joins",
+				x.Name, x.Incarnation, live.hello.ClusterID)
 		case !isNamed && live == nil:
-			return nack(codeNotAllNamed, "%s (incarnation %s) doesn't respond either but was not named; start it, or name every founder that is gone for good", x.Name, x.Incarnation)
+			return nack(codeNotAllNamed, "%s (incarnation %s) doesn't respond either but was not named; start it, "+
+				"or name every founder that is gone for good", x.Name, x.Incarnation)
 		}
 	}
 	if !slices.ContainsFunc(named, func(x wire.Identity) bool { return f.accepted.Has(x.Incarnation) }) {

@@ -39,7 +39,8 @@ func TestConflictingGeneses(t *testing.T) {
 	told := false
 	for _, h := range hosts {
 		for _, r := range w.at(h).f.Why() {
-			told = told || r.Code == event.CodeAcceptedGenesisBlocks && strings.Contains(r.Text, "conflicting attempts") && strings.Contains(r.WayOut, "--gone b`")
+			told = told || r.Code == event.CodeAcceptedGenesisBlocks &&
+				strings.Contains(r.Text, "conflicting attempts") && strings.Contains(r.WayOut, "--gone b`")
 		}
 	}
 	if !told {

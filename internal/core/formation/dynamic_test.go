@@ -54,7 +54,8 @@ func TestRefusesDynamicFounding(t *testing.T) {
 	four := func(p *wire.Prepare) { p.Founders = append(p.Founders, w.nodes[3].cfg.Self) }
 	fixed := New(Config{Self: w.nodes[0].cfg.Self, Cluster: "test", Mode: Static, Seeds: []string{"a", "b", "c"}}, Durable{})
 	hearsay := w.seeing("b", "c")
-	hearsay.HandleResponse("c", w.at("c").hello(), wire.Response{Probe: &wire.ProbeReply{Sees: w.incarnations([]string{"a", "b", "d", "e", "f"})}})
+	hearsay.HandleResponse("c", w.at("c").hello(),
+		wire.Response{Probe: &wire.ProbeReply{Sees: w.incarnations([]string{"a", "b", "d", "e", "f"})}})
 	show := func(host string, change func(*wire.Hello)) *Formation {
 		f := w.seeing("b", "c")
 		h := w.at(host).hello()
@@ -85,7 +86,9 @@ func TestRefusesDynamicFounding(t *testing.T) {
 		{"another has fixed seeds", show("d", func(h *wire.Hello) { h.Expect, h.Seeds = 0, []string{"d"} }), same, codeExpect},
 		{"another only joins", show("d", func(h *wire.Hello) { h.Expect = 0 }), same, ""},
 		{"the coordinator expects another number", w.seeing("b", "c"), func(p *wire.Prepare) { p.Expect = 2 }, codeExpect},
-		{"the coordinator has fixed seeds", w.seeing("b", "c"), func(p *wire.Prepare) { p.Expect, p.Seeds = 0, []string{"a", "b", "c"} }, codeExpect},
+		{"the coordinator has fixed seeds", w.seeing("b", "c"), func(p *wire.Prepare) {
+			p.Expect, p.Seeds = 0, []string{"a", "b", "c"}
+		}, codeExpect},
 		{"four founders", w.seeing("b", "c", "d"), four, codeExpect},
 		{"this node has fixed seeds", fixed, same, codeExpect},
 	} {

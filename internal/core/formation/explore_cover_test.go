@@ -95,7 +95,8 @@ func TestExplorerCoversTime(t *testing.T) {
 		scopes = scopes[:1]
 	}
 	if *deep {
-		scopes, runs = append(scopes, scope{seeds: 3, wipes: 1, crashes: 1, attempts: 2}, scope{open: 4, expect: 3, crashes: 1, attempts: 2}), 3000
+		scopes, runs = append(scopes, scope{seeds: 3, wipes: 1, crashes: 1, attempts: 2},
+			scope{open: 4, expect: 3, crashes: 1, attempts: 2}), 3000
 	}
 	for _, s := range scopes {
 		x, possible := exploreDisks(t, s)

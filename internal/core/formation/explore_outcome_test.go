@@ -28,7 +28,8 @@ func (c *stateCache) outcome(s *nodeState, w *world, n *node) *result {
 	for _, m := range w.inFlight {
 		if m.kind() != "other" || m.req.Join != nil {
 			m.boot, m.hello.Stage = 0, shown(m.hello.Stage)
-			r.records = append(r.records, c.record(record{kind: isRequest, from: s.host, to: slices.Index(c.hosts, m.to), disk: s.nth, msg: m}))
+			r.records = append(r.records, c.record(record{kind: isRequest, from: s.host,
+				to: slices.Index(c.hosts, m.to), disk: s.nth, msg: m}))
 		}
 	}
 	r.saved = !same(n.disk, s.n.disk)
@@ -56,7 +57,8 @@ func (c *stateCache) sights(d disk, n *node) []*record {
 	probe.Probe.Known = c.hosts
 	var out []*record
 	for _, r := range []wire.Response{probe, {Nack: &wire.Nack{Code: codeNotBlank}}} {
-		out = append(out, c.record(record{kind: isMemberHello, from: d.host, disk: d.nth, msg: message{from: n.host, hello: n.hello(), resp: &r}}))
+		out = append(out, c.record(record{kind: isMemberHello, from: d.host, disk: d.nth,
+			msg: message{from: n.host, hello: n.hello(), resp: &r}}))
 	}
 	return out
 }

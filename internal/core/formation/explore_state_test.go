@@ -19,7 +19,8 @@ type budget struct{ crashes, wipes, attempts, moves, abandons uint8 }
 
 // hash returns the part of the budget in the sum of a world state.
 func (b budget) hash() uint64 {
-	return (uint64(b.abandons)<<32 + uint64(b.moves)<<24 + uint64(b.crashes)<<16 + uint64(b.wipes)<<8 + uint64(b.attempts) + 1) * 0x9E3779B97F4A7C15
+	packed := uint64(b.abandons)<<32 + uint64(b.moves)<<24 + uint64(b.crashes)<<16 + uint64(b.wipes)<<8 + uint64(b.attempts)
+	return (packed + 1) * 0x9E3779B97F4A7C15
 }
 
 // key spreads a sum over all 64 bits and never returns 0. With ten million

@@ -41,7 +41,8 @@ func TestHighestBallotIsProposedAgain(t *testing.T) {
 	if b.Counter != 2 {
 		t.Fatalf("started with ballot %s, which is not above the promised one", ballot(b))
 	}
-	f.HandleResponse("b", w.nodes[1].hello(), wire.Response{Promise: &wire.Promise{Ballot: b, Accepted: high, Genesis: w.genesisOf("high")}})
+	f.HandleResponse("b", w.nodes[1].hello(),
+		wire.Response{Promise: &wire.Promise{Ballot: b, Accepted: high, Genesis: w.genesisOf("high")}})
 	f.HandleResponse("c", w.nodes[2].hello(), wire.Response{Promise: &wire.Promise{Ballot: b, Accepted: low, Genesis: w.genesisOf("low")}})
 	e := f.Effects()
 	if e.Save == nil || string(e.Save.Genesis) != string(w.genesisOf("high")) {
@@ -133,7 +134,8 @@ func TestRefusesFounding(t *testing.T) {
 	silent.HandleFailure("b", nil, "connection refused")
 	join, single := w.nodes[0].cfg, w.nodes[0].cfg
 	join.Mode, single.Mode = JoinOnly, Single
-	accepted := Durable{Stage: wire.Accepted, Genesis: w.genesisOf("x"), Accepted: wire.Ballot{Counter: 1}, Promised: wire.Ballot{Counter: 1}}
+	accepted := Durable{Stage: wire.Accepted, Genesis: w.genesisOf("x"), Accepted: wire.Ballot{Counter: 1},
+		Promised: wire.Ballot{Counter: 1}}
 	for _, c := range []struct {
 		name   string
 		f      *Formation
@@ -223,7 +225,9 @@ func TestOneCallAtATime(t *testing.T) {
 	}
 	f.HandleFailure("b", nil, "connection refused")
 	f.HandleFailure("b", nil, "b: connection refused")
-	if why := f.Why(); !slices.ContainsFunc(why, func(r event.Reason) bool { return strings.HasPrefix(r.Text, "b has not responded for 2s: connection") }) {
+	if why := f.Why(); !slices.ContainsFunc(why, func(r event.Reason) bool {
+		return strings.HasPrefix(r.Text, "b has not responded for 2s: connection")
+	}) {
 		t.Errorf("the text doesn't contain the address exactly once: %v", why)
 	}
 	for range retryTicks {
@@ -275,7 +279,8 @@ func TestJoinKeepsAsking(t *testing.T) {
 	if got := joins(); !reflect.DeepEqual(got, []string{"c"}) {
 		t.Fatalf("asked %v after b said pending", got)
 	}
-	f.HandleResponse("c", member(2), wire.Response{Join: &wire.JoinReply{Status: wire.JoinRefused, Code: "name_taken", Reason: "the name is taken"}})
+	f.HandleResponse("c", member(2), wire.Response{Join: &wire.JoinReply{Status: wire.JoinRefused, Code: "name_taken",
+		Reason: "the name is taken"}})
 	if why := f.Why(); len(why) != 1 || why[0].Code != event.CodeJoinRefused {
 		t.Fatalf("says %+v", why)
 	}
@@ -299,7 +304,8 @@ func TestRespondAsMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := g.Membership(d.ClusterID)
-	if p := RespondAsMember(d, m, wire.Request{Probe: &wire.Probe{}}).Probe; string(p.Genesis) != string(raw) || !reflect.DeepEqual(p.Known, []string{"a", "b", "c"}) {
+	if p := RespondAsMember(d, m, wire.Request{Probe: &wire.Probe{}}).Probe; string(p.Genesis) != string(raw) ||
+		!reflect.DeepEqual(p.Known, []string{"a", "b", "c"}) {
 		t.Errorf("probe: %+v", p)
 	}
 	if p := RespondAsMember(d, m, wire.Request{Prepare: &wire.Prepare{}}).Promise; p.Code != codeNotBlank {

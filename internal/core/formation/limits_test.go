@@ -115,7 +115,8 @@ func TestMovedFounderDoesNotFork(t *testing.T) {
 		}
 	}
 	want := func(s string) bool {
-		return strings.HasPrefix(s, event.CodeAcceptedGenesisBlocks+" ") && strings.Contains(s, "a (incarnation 01") && strings.Contains(s, "c (incarnation 03")
+		return strings.HasPrefix(s, event.CodeAcceptedGenesisBlocks+" ") && strings.Contains(s, "a (incarnation 01") &&
+			strings.Contains(s, "c (incarnation 03")
 	}
 	if !slices.ContainsFunc(says, want) {
 		t.Errorf("no reason names the missing founders: %v", says)

@@ -69,7 +69,9 @@ func TestPinnedNodeJoinsItsCluster(t *testing.T) {
 	w.stop(w.at("x"))
 	w.start(z)
 	w.run(100)
-	if z.member() || !slices.ContainsFunc(z.f.Why(), func(r event.Reason) bool { return r.Code == event.CodePinNamesAnotherCluster && r.Addr == "y" }) {
+	if z.member() || !slices.ContainsFunc(z.f.Why(), func(r event.Reason) bool {
+		return r.Code == event.CodePinNamesAnotherCluster && r.Addr == "y"
+	}) {
 		t.Fatalf("it doesn't wait for x\n%s", w.state())
 	}
 	w.start(w.at("x"))
@@ -104,7 +106,8 @@ func TestCrashBetweenPinAndSave(t *testing.T) {
 		t.Fatalf("pins %v", w.pins)
 	}
 	single := Config{Self: w.at("a").cfg.Self, Cluster: "test", Mode: Single, Nonce: []byte("n")}
-	own := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: "test", Founders: []wire.Identity{single.Self}, Nonce: []byte("o")}.Encode()
+	own := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: "test", Founders: []wire.Identity{single.Self},
+		Nonce: []byte("o")}.Encode()
 	single.Pin = wire.GenesisID(own)
 	f := New(single, Durable{Stage: wire.Accepted, Accepted: wire.Ballot{Counter: 1}, Promised: wire.Ballot{Counter: 1}, Genesis: own})
 	if e := f.Effects(); e.Save == nil || e.Save.ClusterID != single.Pin {

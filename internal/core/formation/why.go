@@ -226,7 +226,8 @@ func (f *Formation) explainSeenCluster() []event.Reason {
 		case !p.live:
 			reasons = append(reasons, p.about(diagnose.ClusterSilent(p.describe(), p.hello.ClusterID, f.duration(p.sinceChange))))
 		default:
-			reasons = append(reasons, p.about(diagnose.ConflictAcceptedGenesis(p.describe(), p.hello.ClusterID, f.acceptedID, f.coFounders())))
+			why := diagnose.ConflictAcceptedGenesis(p.describe(), p.hello.ClusterID, f.acceptedID, f.coFounders())
+			reasons = append(reasons, p.about(why))
 		}
 	}
 	return reasons

@@ -422,14 +422,17 @@ func (w *world) conflict(x, y cluster.ClusterID) bool {
 	case w.pins == nil && (w.noneLeft(x) || w.noneLeft(y)):
 		return false
 	}
-	return len(a.Seeds) > 0 || len(b.Seeds) > 0 || slices.ContainsFunc(a.Founders, func(i wire.Identity) bool { return b.Has(i.Incarnation) })
+	return len(a.Seeds) > 0 || len(b.Seeds) > 0 ||
+		slices.ContainsFunc(a.Founders, func(i wire.Identity) bool { return b.Has(i.Incarnation) })
 }
 
 // noneLeft reports whether every founder of the cluster was wiped or has
 // abandoned its genesis.
 func (w *world) noneLeft(id cluster.ClusterID) bool {
 	for _, x := range w.genesis[id].Founders {
-		gaveUp := slices.ContainsFunc(w.nodes, func(n *node) bool { return sameIncarnation(n.cfg.Self, x) && slices.Contains(n.disk.Abandoned, id) })
+		gaveUp := slices.ContainsFunc(w.nodes, func(n *node) bool {
+			return sameIncarnation(n.cfg.Self, x) && slices.Contains(n.disk.Abandoned, id)
+		})
 		if !w.wiped[x.Incarnation] && !gaveUp {
 			return false
 		}

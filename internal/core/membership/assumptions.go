@@ -141,7 +141,8 @@ func (x *simulation) findMember(text string) (int, error) {
 		found = slices.IndexFunc(x.Members, func(m MemberState) bool { return m.Member.ID == id })
 	}
 	if found < 0 {
-		return 0, fmt.Errorf("no member is called %q: the members are %s. The valid assumptions are %s", text, strings.Join(names, ", "), assumptionForms)
+		return 0, fmt.Errorf("no member is called %q: the members are %s. The valid assumptions are %s",
+			text, strings.Join(names, ", "), assumptionForms)
 	}
 	return found, nil
 }

@@ -99,7 +99,8 @@ func sameReasons(a, b Why) bool {
 
 // apply adds a change to the forecast and makes it in the simulated cluster.
 func (x *simulation) apply(c Change, why Why) {
-	step := event.ForecastStep{Text: x.prefix + x.describe(c), Why: []event.Reason{}, Promote: c.Promote, Demote: c.Demote, Remove: c.Remove, Lead: c.Lead}
+	step := event.ForecastStep{Text: x.prefix + x.describe(c), Why: []event.Reason{}, Promote: c.Promote,
+		Demote: c.Demote, Remove: c.Remove, Lead: c.Lead}
 	for _, r := range why {
 		if r.Peer != 0 && c.affects(r.Peer) {
 			step.Why = append(step.Why, r)
@@ -131,7 +132,8 @@ func (x *simulation) elect() {
 	best := x.bestCandidate(Change{})
 	x.Leader, x.leaderless = best.Member.ID, best.Member.ID == 0
 	if !x.leaderless && strength(x.State).Survives >= 0 {
-		x.steps = append(x.steps, event.ForecastStep{Text: x.prefix + "another voter is elected leader, say " + x.label(best), Why: []event.Reason{}})
+		text := x.prefix + "another voter is elected leader, say " + x.label(best)
+		x.steps = append(x.steps, event.ForecastStep{Text: text, Why: []event.Reason{}})
 		x.prefix = ""
 	}
 }

@@ -21,7 +21,8 @@ func TestForeseeEnds(t *testing.T) {
 	for seed := range uint64(depth.Share(10000)) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		s, rules := anything(r)
-		p := cluster.Policy{TargetVoters: []int{0, 1, 3, 5, 7}[r.IntN(5)], DeadAfter: cluster.Duration(rules.DeadTicks) * tick, LeaderZones: rules.LeaderZones}
+		p := cluster.Policy{TargetVoters: []int{0, 1, 3, 5, 7}[r.IntN(5)],
+			DeadAfter: cluster.Duration(rules.DeadTicks) * tick, LeaderZones: rules.LeaderZones}
 		suppose := supposing(r, s)
 		before := fmt.Sprintf("%+v", s)
 		f, err := Forecast(s, p, tick, suppose)
@@ -42,7 +43,8 @@ func TestForeseeEnds(t *testing.T) {
 		}
 		if c, _ := Plan(s, PolicyOf(p, tick)); suppose == "" && !c.Empty() {
 			x := f.Changes[0]
-			if got := (Change{Promote: x.Promote, Demote: x.Demote, Remove: x.Remove, Lead: x.Lead}); !reflect.DeepEqual(got, c) || len(x.Why) == 0 {
+			got := Change{Promote: x.Promote, Demote: x.Demote, Remove: x.Remove, Lead: x.Lead}
+			if !reflect.DeepEqual(got, c) || len(x.Why) == 0 {
 				t.Fatalf("seed %d: foreseen %+v, planned %s", seed, x, c.words())
 			}
 		}

@@ -54,8 +54,11 @@ func TestPlanIsSafe(t *testing.T) {
 			s = apply(s, c)
 		}
 	}
-	for _, code := range []string{event.CodePromoting, event.CodeDemoting, event.CodeDemotingDead, event.CodeReplacingDead, event.CodeSwappingWiped, event.CodeSpreadingZones, event.CodeRemovingWiped, event.CodeRemovingDead,
-		event.CodeVoterStuck, event.CodeLearnerExpired, event.CodeLeaderZone, event.CodeKeptForFloor, event.CodeZoneHasHalf, event.CodeSpreadWouldLoseQuorum, event.CodeReplacesLiving, event.CodeRemovalWaits, event.CodeLeaderZoneWaits, event.CodeLeaderZoneEmpty} {
+	for _, code := range []string{event.CodePromoting, event.CodeDemoting, event.CodeDemotingDead, event.CodeReplacingDead,
+		event.CodeSwappingWiped, event.CodeSpreadingZones, event.CodeRemovingWiped, event.CodeRemovingDead,
+		event.CodeVoterStuck, event.CodeLearnerExpired, event.CodeLeaderZone, event.CodeKeptForFloor, event.CodeZoneHasHalf,
+		event.CodeSpreadWouldLoseQuorum, event.CodeReplacesLiving, event.CodeRemovalWaits, event.CodeLeaderZoneWaits,
+		event.CodeLeaderZoneEmpty} {
 		if kinds[code] == 0 {
 			t.Errorf("%s never came: the test tries too little", code)
 		}
@@ -88,7 +91,8 @@ func restless(s State, p Policy, why Why) string {
 			return fmt.Sprintf("n%d is dead, and isn't replaced by n%d", m.Member.ID, spare[0].Member.ID)
 		case v.replacementReady(m):
 			return fmt.Sprintf("n%d is wiped, and its successor is ready", m.Member.ID)
-		case m.Active && m.CaughtUp && !m.Snapshotting && !m.Stopping && m.ActiveTicks >= v.policy.StabilityTicks && v.zoneRank(m) < v.zoneRank(v.leader()):
+		case m.Active && m.CaughtUp && !m.Snapshotting && !m.Stopping && m.ActiveTicks >= v.policy.StabilityTicks &&
+			v.zoneRank(m) < v.zoneRank(v.leader()):
 			return fmt.Sprintf("n%d should lead", m.Member.ID)
 		}
 	}

@@ -28,11 +28,13 @@ func TestPolicyOf(t *testing.T) {
 		want Policy
 	}{
 		{cluster.Policy{}, Policy{StabilityTicks: 10, LearnerExpiryTicks: 6000, DeadTicks: 300, RemoveTicks: 864000, Tick: tick}},
-		{cluster.Policy{JoinExpiry: cluster.Never, DeadAfter: cluster.Never, RemoveAfter: cluster.Never}, Policy{StabilityTicks: 10, Tick: tick}},
+		{cluster.Policy{JoinExpiry: cluster.Never, DeadAfter: cluster.Never, RemoveAfter: cluster.Never},
+			Policy{StabilityTicks: 10, Tick: tick}},
 		{cluster.Policy{Stability: 1, JoinExpiry: 101 * ms, DeadAfter: 2 * s, RemoveAfter: 1000 * 365 * 24 * 3600 / 4 * s},
 			Policy{StabilityTicks: 1, LearnerExpiryTicks: 2, DeadTicks: 20, RemoveTicks: 1<<31 - 1, Tick: tick}},
 		{cluster.Policy{TargetVoters: 3, Floor: 1, LeaderZones: []string{"a"}},
-			Policy{TargetVoters: 3, MinVoters: 1, LeaderZones: []string{"a"}, StabilityTicks: 10, LearnerExpiryTicks: 6000, DeadTicks: 300, RemoveTicks: 864000, Tick: tick}},
+			Policy{TargetVoters: 3, MinVoters: 1, LeaderZones: []string{"a"}, StabilityTicks: 10,
+				LearnerExpiryTicks: 6000, DeadTicks: 300, RemoveTicks: 864000, Tick: tick}},
 	} {
 		if got := PolicyOf(c.p, tick); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%+v:\n got %+v\nwant %+v", c.p, got, c.want)
@@ -47,7 +49,8 @@ func TestGrowsToTarget(t *testing.T) {
 		for founders := 1; founders <= members; founders++ {
 			s := State{Leader: 1}
 			for i := range members {
-				m := MemberState{Member: cluster.Member{ID: cluster.NodeID(i + 1), Role: cluster.Learner}, Active: true, ActiveTicks: 10, CaughtUp: true}
+				m := MemberState{Member: cluster.Member{ID: cluster.NodeID(i + 1), Role: cluster.Learner}, Active: true,
+					ActiveTicks: 10, CaughtUp: true}
 				if i < founders {
 					m.Member.Role = cluster.Voter
 				}

@@ -66,7 +66,8 @@ func TestStandDownIsSafe(t *testing.T) {
 			continue
 		}
 		done++
-		if m.Member.Role != cluster.Voter || len(c.Promote) != 1 || !slices.Equal(c.Demote, []cluster.NodeID{id}) || len(c.Remove) > 0 || c.Lead != 0 {
+		if m.Member.Role != cluster.Voter || len(c.Promote) != 1 || !slices.Equal(c.Demote, []cluster.NodeID{id}) ||
+			len(c.Remove) > 0 || c.Lead != 0 {
 			t.Fatalf("seed %d: n%d stands down: %s", seed, id, c.words())
 		}
 		if bad := wrong(s, p, c, true); bad != "" || squares(newView(apply(s, c), p)) > fewest(s, p, id) {

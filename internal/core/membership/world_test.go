@@ -40,7 +40,8 @@ func anything(r *rand.Rand) (State, Policy) {
 func anybody(r *rand.Rand, id cluster.NodeID, zones int) MemberState {
 	m := MemberState{
 		Member: cluster.Member{ID: id, Role: cluster.Learner, Zone: []string{"", "a", "b", "c", "d"}[r.IntN(zones)]},
-		Match:  uint64(r.IntN(1001)), Active: r.IntN(4) > 0, CaughtUp: r.IntN(4) > 0, Snapshotting: r.IntN(8) == 0, Stopping: r.IntN(10) == 0,
+		Match:  uint64(r.IntN(1001)), Active: r.IntN(4) > 0, CaughtUp: r.IntN(4) > 0, Snapshotting: r.IntN(8) == 0,
+		Stopping: r.IntN(10) == 0,
 	}
 	if m.Active {
 		m.ActiveTicks = r.IntN(40)
@@ -61,7 +62,9 @@ func anybody(r *rand.Rand, id cluster.NodeID, zones int) MemberState {
 func pairs(r *rand.Rand, ms []MemberState) {
 	for range r.IntN(3) {
 		a, b := &ms[r.IntN(len(ms))], &ms[r.IntN(len(ms))]
-		taken := slices.ContainsFunc(ms, func(o MemberState) bool { return o.Member.Replaces == b.Member.ID && o.Member.Role == cluster.Voter })
+		taken := slices.ContainsFunc(ms, func(o MemberState) bool {
+			return o.Member.Replaces == b.Member.ID && o.Member.Role == cluster.Voter
+		})
 		if !taken && !follows(ms, b.Member.ID, a.Member.ID) && (a.Member.Role == cluster.Learner || b.Member.Role == cluster.Learner) {
 			a.Member.Replaces = b.Member.ID
 			if r.IntN(4) > 0 {
@@ -85,7 +88,8 @@ func follows(ms []MemberState, id, other cluster.NodeID) bool {
 }
 
 func anyPolicy(r *rand.Rand) Policy {
-	p := Policy{TargetVoters: r.IntN(8), StabilityTicks: r.IntN(20), LearnerExpiryTicks: 100 * r.IntN(2), DeadTicks: 30 * r.IntN(3), RemoveTicks: 90 * r.IntN(3)}
+	p := Policy{TargetVoters: r.IntN(8), StabilityTicks: r.IntN(20), LearnerExpiryTicks: 100 * r.IntN(2),
+		DeadTicks: 30 * r.IntN(3), RemoveTicks: 90 * r.IntN(3)}
 	if r.IntN(2) == 0 {
 		p.MinVoters = r.IntN(7)
 	}
@@ -123,8 +127,10 @@ func described(s State, p Policy) string {
 			ok   bool
 			word string
 		}{
-			{m.Member.ID == s.Leader, "leader"}, {!m.Active, fmt.Sprint("down=", m.SilentTicks)}, {m.Active, fmt.Sprint("ticks=", m.ActiveTicks)},
-			{!m.CaughtUp, "behind"}, {true, fmt.Sprint("match=", m.Match)}, {m.Snapshotting, "snapshot"}, {m.Unseen, "unseen"}, {m.Stopping, "stopping"},
+			{m.Member.ID == s.Leader, "leader"}, {!m.Active, fmt.Sprint("down=", m.SilentTicks)},
+			{m.Active, fmt.Sprint("ticks=", m.ActiveTicks)},
+			{!m.CaughtUp, "behind"}, {true, fmt.Sprint("match=", m.Match)}, {m.Snapshotting, "snapshot"},
+			{m.Unseen, "unseen"}, {m.Stopping, "stopping"},
 			{m.Member.Wanted == cluster.Learner, "announced"}, {m.Member.PeerAddr != "", "addr=" + m.Member.PeerAddr},
 			{m.Member.Zone != "", "zone=" + m.Member.Zone}, {m.Member.Replaces != 0, fmt.Sprint("replaces=", uint64(m.Member.Replaces))},
 		} {
@@ -159,7 +165,9 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 		return "fewer voters than the floor"
 	case bothVote(s) == 0 && bothVote(apply(s, c)) > 0:
 		return "both of a pair vote"
-	case c.Lead != 0 && (len(all) > 0 || !slices.ContainsFunc(before.voters, func(m MemberState) bool { return m.Member.ID == c.Lead && m.Active })):
+	case c.Lead != 0 && (len(all) > 0 || !slices.ContainsFunc(before.voters, func(m MemberState) bool {
+		return m.Member.ID == c.Lead && m.Active
+	})):
 		return "leadership goes to nobody that could lead, or not alone"
 	}
 	if bad := losesQuorum(after, c); bad != "" && !(asked && len(before.voters) == 2 && countActive(after.voters) == 2) {

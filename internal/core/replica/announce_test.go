@@ -88,7 +88,8 @@ func TestAnnouncedIsTakenUp(t *testing.T) {
 	for _, id := range []cluster.NodeID{1, 2, 3, 9} {
 		at := w.nodes[id]
 		m := w.memberAt(at, alias)
-		if all := at.rep.Membership(); m.ID != n9.self.ID || m.Alias != alias || m.Wanted != cluster.Learner || m.Role != cluster.Learner || len(all.Announced) != 0 {
+		if all := at.rep.Membership(); m.ID != n9.self.ID || m.Alias != alias || m.Wanted != cluster.Learner ||
+			m.Role != cluster.Learner || len(all.Announced) != 0 {
 			t.Errorf("at %s it is %+v of %+v", at.self.Name, m, all)
 		}
 	}
@@ -205,7 +206,8 @@ func TestWithdrawn(t *testing.T) {
 			told = append(told, e.Text())
 		}
 	}
-	if text := strings.Join(told, "; "); len(told) != 2 || !strings.Contains(told[0], "n9:2380") || !strings.Contains(told[1], "withdrawn") {
+	if text := strings.Join(told, "; "); len(told) != 2 || !strings.Contains(told[0], "n9:2380") ||
+		!strings.Contains(told[1], "withdrawn") {
 		t.Errorf("told: %s", text)
 	}
 }

@@ -30,7 +30,8 @@ func benchPropose(b *testing.B, members, batch int) {
 		m.Put(cluster.Member{ID: cluster.NodeID(i + 1), Name: fmt.Sprint(i), Role: cluster.Voter})
 		conf.Voters = append(conf.Voters, uint64(i+1))
 	}
-	image := &raftpb.Snapshot{Data: EncodeMembership(m), Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}
+	image := &raftpb.Snapshot{Data: EncodeMembership(m),
+		Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}
 	var nodes []*benchNode
 	for _, mem := range m.Members {
 		n := &benchNode{log: &memLog{hs: hardState(1, 0, 1)}}

@@ -139,7 +139,8 @@ func (r *Replica) whyNotPlanned() []event.Reason {
 			out[i].Text += r.describeCatchUp(progress[out[i].Peer].Match, c)
 		case event.CodeNotStable, event.CodeNotActive:
 			if c.disconnects > 0 {
-				out[i].Text += fmt.Sprintf("; it has stopped responding %s in this term, last %s ago", times(c.disconnects), event.Span(r.millis(r.tick-c.disconnected)))
+				out[i].Text += fmt.Sprintf("; it has stopped responding %s in this term, last %s ago",
+					times(c.disconnects), event.Span(r.millis(r.tick-c.disconnected)))
 			}
 		}
 	}
@@ -158,9 +159,11 @@ func (r *Replica) describeCatchUp(match uint64, c *catchUp) string {
 	switch {
 	case !ok || left == 0:
 	case stored <= written:
-		text += fmt.Sprintf("; it stores %.0f entries per second while %.0f are written, so it doesn't catch up", stored*perSecond, written*perSecond)
+		text += fmt.Sprintf("; it stores %.0f entries per second while %.0f are written, so it doesn't catch up",
+			stored*perSecond, written*perSecond)
 	default:
-		text += fmt.Sprintf("; at %.0f entries per second it will catch up in about %s", stored*perSecond, event.Span(r.millis(1+uint64(float64(left)/(stored-written)))))
+		text += fmt.Sprintf("; at %.0f entries per second it will catch up in about %s",
+			stored*perSecond, event.Span(r.millis(1+uint64(float64(left)/(stored-written)))))
 	}
 	return text
 }

@@ -263,9 +263,11 @@ func (r *Replica) joint() bool { return len(r.conf.GetVotersOutgoing()) > 0 }
 func (r *Replica) abandonChanges() {
 	q := &r.changes
 	for i, c := range q.queue {
-		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader, Reason: "leadership was lost before the change was proposed"}
+		reply := wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNotLeader,
+			Reason: "leadership was lost before the change was proposed"}
 		if i == 0 && q.index > 0 {
-			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leadership_lost", Reason: "leadership was lost before the change was decided"}
+			reply = wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leadership_lost",
+				Reason: "leadership was lost before the change was decided"}
 		}
 		r.replyAll(c, reply)
 	}

@@ -535,7 +535,8 @@ func TestAnnounce(t *testing.T) {
 	n.start()
 	w.until("its new address is known", func() bool {
 		m, _ := w.nodes[1].rep.membership.Member(3)
-		return m == cluster.Member{ID: 3, Incarnation: n.self.Incarnation, Name: n.self.Name, PeerAddr: "elsewhere:2380", Role: cluster.Voter}
+		return m == cluster.Member{ID: 3, Incarnation: n.self.Incarnation, Name: n.self.Name,
+			PeerAddr: "elsewhere:2380", Role: cluster.Voter}
 	})
 }
 

@@ -126,7 +126,8 @@ func nameTaken(m *cluster.Membership, c wire.Change, s wire.Step) string {
 	for _, o := range m.Members {
 		removed := slices.ContainsFunc(c.Steps, func(s wire.Step) bool { return s.Op == wire.OpRemove && s.Member.ID == o.ID })
 		if o.ID != mem.ID && o.Name == mem.Name && !removed && o.ID != mem.Replaces && o.Replaces != mem.ID {
-			return fmt.Sprintf("the name %q belongs to member %s at %s, which may still answer: choose another name and an empty data directory, or stop that one", mem.Name, o.ID, o.PeerAddr)
+			return fmt.Sprintf("the name %q belongs to member %s at %s, which may still answer: "+
+				"choose another name and an empty data directory, or stop that one", mem.Name, o.ID, o.PeerAddr)
 		}
 	}
 	return ""

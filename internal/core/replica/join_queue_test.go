@@ -44,7 +44,8 @@ func TestNewcomersTakeTurns(t *testing.T) {
 	}
 	for i := maxNewcomers; i < 12; i++ {
 		wait := r.EnqueueJoin(newcomer(i))
-		if wait == nil || wait.Code != "rate_limited" || !strings.Contains(wait.Reason, fmt.Sprintf("%d nodes that asked earlier", i-maxNewcomers)) {
+		if wait == nil || wait.Code != "rate_limited" ||
+			!strings.Contains(wait.Reason, fmt.Sprintf("%d nodes that asked earlier", i-maxNewcomers)) {
 			t.Fatalf("newcomer %d: %+v", i, wait)
 		}
 	}

@@ -328,7 +328,8 @@ func TestHanded(t *testing.T) {
 	if in := h.takeRange(2, 4); !slices.Equal(in, []span{{1, 2, 4}}) || !slices.Equal(h.spans, []span{{1, 1, 2}, {1, 4, 6}, {2, 6, 10}}) {
 		t.Fatalf("taken out %v, left %v", in, h.spans)
 	}
-	if in := h.takeRange(5, 8); !slices.Equal(in, []span{{1, 5, 6}, {2, 6, 8}}) || !slices.Equal(h.spans, []span{{1, 1, 2}, {1, 4, 5}, {2, 8, 10}}) {
+	if in := h.takeRange(5, 8); !slices.Equal(in, []span{{1, 5, 6}, {2, 6, 8}}) ||
+		!slices.Equal(h.spans, []span{{1, 1, 2}, {1, 4, 5}, {2, 8, 10}}) {
 		t.Fatalf("taken out %v, left %v", in, h.spans)
 	}
 	if below := h.takeApplied(1); len(below) > 0 {

@@ -302,7 +302,8 @@ func (s *storm) well() bool {
 			return false
 		}
 		r := n.rep
-		if r.applied != l.rep.last || r.last != l.rep.last || len(r.proposals.waiting) > 0 || len(r.reads.batch)+len(r.reads.waiting)+len(r.reads.confirmed) > 0 {
+		if r.applied != l.rep.last || r.last != l.rep.last || len(r.proposals.waiting) > 0 ||
+			len(r.reads.batch)+len(r.reads.waiting)+len(r.reads.confirmed) > 0 {
 			return false
 		}
 		if len(r.changes.queue) > 0 {

@@ -51,7 +51,8 @@ func (r *Replica) handOverToFaster() {
 	if to.ID == 0 {
 		return
 	}
-	r.event(event.LeaderSlow{To: to.ID, Name: to.Name, Writes: r.slowWrites.count, Took: r.millis(r.slowWrites.took) / int64(r.slowWrites.count)})
+	r.event(event.LeaderSlow{To: to.ID, Name: to.Name, Writes: r.slowWrites.count,
+		Took: r.millis(r.slowWrites.took) / int64(r.slowWrites.count)})
 	r.slowWrites = slowWrites{}
 	r.transferTo(to.ID)
 }

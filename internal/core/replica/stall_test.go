@@ -138,7 +138,9 @@ func replaceStalled(t *testing.T, old bool) {
 	l := w.elect(1)
 	spare := w.join(4)
 	w.until("the standby is ready", func() bool {
-		return slices.ContainsFunc(l.rep.clusterState().Members, func(m membership.MemberState) bool { return m.Member.ID == spare.self.ID && m.CaughtUp })
+		return slices.ContainsFunc(l.rep.clusterState().Members, func(m membership.MemberState) bool {
+			return m.Member.ID == spare.self.ID && m.CaughtUp
+		})
 	})
 	bad := w.follower(spare)
 	bad.hung = true
@@ -187,7 +189,8 @@ func TestSlowMemberCampaignsIfNobodyElseDoes(t *testing.T) {
 	slow.hung = false
 	w.ticks(2)
 	w.lose = func(from, _ cluster.NodeID, m *raftpb.Message) bool { // the other one only votes
-		return from == l.self.ID && m.GetType() != raftpb.MsgPreVoteResp && m.GetType() != raftpb.MsgVoteResp && m.GetType() != raftpb.MsgAppResp
+		return from == l.self.ID && m.GetType() != raftpb.MsgPreVoteResp && m.GetType() != raftpb.MsgVoteResp &&
+			m.GetType() != raftpb.MsgAppResp
 	}
 	w.until("the slow member leads", func() bool { return w.leader() == slow })
 }

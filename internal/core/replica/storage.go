@@ -89,7 +89,8 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 func (s *storage) check() error {
 	index, first, last := s.newest.GetMetadata().GetIndex(), s.log.FirstIndex(), s.log.LastIndex()
 	if index+1 < first || index > last {
-		return fmt.Errorf("the log holds entries %d to %d, the newest snapshot is at index %d: they don't match, so one of them is missing or damaged", first, last, index)
+		return fmt.Errorf("the log holds entries %d to %d, the newest snapshot is at index %d: they don't match, "+
+			"so one of them is missing or damaged", first, last, index)
 	}
 	return nil
 }

@@ -61,7 +61,8 @@ func (x *truth) applying(n *node, a Apply) {
 		n.machine++
 		if was, ok := x.log[e.GetIndex()]; ok {
 			if was.GetTerm() != e.GetTerm() || !bytes.Equal(was.GetData(), e.GetData()) {
-				n.w.t.Fatalf("%s applies another entry %d than was committed: term %d instead of %d", n.self.Name, e.GetIndex(), e.GetTerm(), was.GetTerm())
+				n.w.t.Fatalf("%s applies another entry %d than was committed: term %d instead of %d",
+					n.self.Name, e.GetIndex(), e.GetTerm(), was.GetTerm())
 			}
 			continue
 		}
@@ -142,7 +143,8 @@ func (x *truth) effects(n *node, e Effects) {
 	}
 	for _, r := range e.Reads {
 		if floor := x.floor[[2]uint64{uint64(n.self.ID), r.Token}]; r.Index < floor || r.Index > n.machine {
-			n.w.t.Fatalf("%s released a read at %d: %d was committed when it was asked, %d is applied", n.self.Name, r.Index, floor, n.machine)
+			n.w.t.Fatalf("%s released a read at %d: %d was committed when it was asked, %d is applied",
+				n.self.Name, r.Index, floor, n.machine)
 		}
 	}
 	for _, a := range e.Replies {
@@ -192,7 +194,8 @@ func TestCandidateForgetsItsOwnVote(t *testing.T) {
 		return votes
 	}
 	// Transferring leadership skips the pre-vote.
-	n.rep.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(n.rep.basic.GetTerm())})
+	n.rep.Step(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(2)),
+		Term: new(n.rep.basic.GetTerm())})
 	e := n.rep.Effects()
 	if asked(e.Send) > 0 {
 		t.Fatal("asked for votes before its own was durable")

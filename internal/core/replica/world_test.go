@@ -494,9 +494,11 @@ func (w *world) String() string {
 			continue
 		}
 		r := n.rep
-		s += fmt.Sprintf("%s %s term %d lead %s applied %d committed %d log %d-%d image %d joint %v conf %v waiting %d batch %d changes %d/%v\n",
+		s += fmt.Sprintf("%s %s term %d lead %s applied %d committed %d log %d-%d image %d joint %v conf %v waiting %d "+
+			"batch %d changes %d/%v\n",
 			n.self.Name, stateName(r.basic.RaftState), r.basic.GetTerm(), cluster.NodeID(r.basic.Lead), r.applied, r.basic.GetCommit(),
-			n.log.FirstIndex(), r.last, n.image.GetMetadata().GetIndex(), r.joint(), r.conf, len(r.proposals.waiting), len(r.reads.batch)+len(r.reads.waiting), len(r.changes.queue), r.changes.index > 0)
+			n.log.FirstIndex(), r.last, n.image.GetMetadata().GetIndex(), r.joint(), r.conf, len(r.proposals.waiting),
+			len(r.reads.batch)+len(r.reads.waiting), len(r.changes.queue), r.changes.index > 0)
 	}
 	return s
 }

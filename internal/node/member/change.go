@@ -29,12 +29,14 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) {
 	case leader == m.cfg.Self.NodeID:
 		m.change(c, reply)
 	case leader == 0 || c.Forwarded:
-		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader, Reason: "the cluster has no leader at the moment", Leader: leader})
+		reply(wire.ChangeReply{Status: wire.ChangePending, Code: event.CodeNoLeader,
+			Reason: "the cluster has no leader at the moment", Leader: leader})
 	default:
 		c.Forwarded = true
 		m.askLeader(wire.Request{Change: &c}, func(resp wire.Response, err error) {
 			if err != nil || resp.Change == nil {
-				reply(wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leader_unreachable", Reason: fmt.Sprintf("the leader %s did not respond: %v", m.view.Name(leader), err), Leader: leader})
+				reply(wire.ChangeReply{Status: wire.ChangeUnknown, Code: "leader_unreachable",
+					Reason: fmt.Sprintf("the leader %s did not respond: %v", m.view.Name(leader), err), Leader: leader})
 				return
 			}
 			reply(*resp.Change)
@@ -147,7 +149,8 @@ func (m *Member) updateOwnEntry(c wire.Change) {
 	done := func(r wire.ChangeReply) {
 		m.updating = false
 		if r.Status == wire.ChangeRefused {
-			m.runtime.Warn("this member's new name or addresses were refused by the cluster, which keeps the old ones", errors.New(r.Reason))
+			m.runtime.Warn("this member's new name or addresses were refused by the cluster, which keeps the old ones",
+				errors.New(r.Reason))
 		}
 	}
 	peers := m.peers()

@@ -12,7 +12,8 @@ import (
 // Hello returns the first message of this node on a connection.
 func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
-		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.cfg.Cluster, ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
+		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.cfg.Cluster,
+		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault,
 	}
@@ -42,28 +43,33 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	if code == "" {
 		return nil
 	}
-	return &wire.Refusal{Code: code, Reason: why, Index: index, From: v.cfg.Self, Member: v.Status.ClusterID, Generation: v.Status.Generation}
+	return &wire.Refusal{Code: code, Reason: why, Index: index, From: v.cfg.Self, Member: v.Status.ClusterID,
+		Generation: v.Status.Generation}
 }
 
 func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, why string, index uint64) {
 	id, self := peer.Self.NodeID, v.cfg.Self
 	switch {
 	case peer.Agreed() == 0:
-		return wire.RefusedProtocol, fmt.Sprintf("it is release %s and speaks protocol %s, %s is release %s and speaks %s; they have no protocol version in common",
-			cmp.Or(peer.Version, "unknown"), peer.Protocols(), self.Name, cmp.Or(v.cfg.Version, "unknown"), wire.OwnProtocols()), 0
+		return wire.RefusedProtocol, fmt.Sprintf("it is release %s and speaks protocol %s, %s is release %s and speaks %s; "+
+			"they have no protocol version in common", cmp.Or(peer.Version, "unknown"), peer.Protocols(),
+			self.Name, cmp.Or(v.cfg.Version, "unknown"), wire.OwnProtocols()), 0
 	case len(v.cfg.Tokens) > 0 && len(peer.Token) == 0:
 		return wire.RefusedToken, "it has no join token, but this cluster requires one", 0
 	case len(v.cfg.Tokens) > 0 && !peer.Proven(v.cfg.Tokens):
 		return wire.RefusedToken, "its join token is not valid for this cluster", 0
 	case peer.Self.Incarnation == self.Incarnation && len(v.cfg.Boots) > 0 && peer.Run() != v.run():
-		return wire.RefusedCopy, fmt.Sprintf("it runs on the disk of this node, or on a copy of it: it is %s at %s with epoch %d, this one at %s with epoch %d; stop the copy, and start it with an empty data directory",
+		return wire.RefusedCopy, fmt.Sprintf("it runs on the disk of this node, or on a copy of it: "+
+			"it is %s at %s with epoch %d, this one at %s with epoch %d; stop the copy, and start it with an empty data directory",
 			peer.Self.Name, peer.Self.PeerAddr, peer.Epoch, self.PeerAddr, v.cfg.Epoch), 0
 	case peer.Self.Incarnation == self.Incarnation:
 		return wire.RefusedSelf, "this is the same node", 0
 	case peer.Cluster != v.cfg.Cluster:
-		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; check the cluster names and the addresses", peer.Cluster, self.Name, v.cfg.Cluster), 0
+		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; "+
+			"check the cluster names and the addresses", peer.Cluster, self.Name, v.cfg.Cluster), 0
 	case inbound && peer.To != 0 && peer.To != self.NodeID:
-		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)", peer.To, self.Name, self.NodeID), 0
+		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)",
+			peer.To, self.Name, self.NodeID), 0
 	case id != peer.Self.Incarnation.NodeID():
 		return wire.RefusedIncarnation, fmt.Sprintf("its ID %s doesn't match its incarnation %s", id, peer.Self.Incarnation), 0
 	}
@@ -83,7 +89,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 		return wire.RefusedRemoved, fmt.Sprintf("%s (%s) was removed from this cluster at index %d", t.Name, id, t.Index), t.Index
 	}
 	if !peer.ClusterID.IsZero() && peer.ClusterID != mine {
-		return wire.RefusedClusterID, fmt.Sprintf("it belongs to cluster %s, but %s belongs to %s; two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.cfg.Cluster), 0
+		return wire.RefusedClusterID, fmt.Sprintf("it belongs to cluster %s, but %s belongs to %s; "+
+			"two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.cfg.Cluster), 0
 	}
 	if code, why = v.checkFeatures(peer); code != "" {
 		return code, why, 0
@@ -110,11 +117,14 @@ func (v *View) checkGeneration(peer wire.Hello) (wire.RefusalCode, string) {
 	case peer.ClusterID != v.Status.ClusterID || peer.Generation == mine && peer.ReformedBy == v.reformedBy:
 		return "", ""
 	case peer.Generation == mine:
-		return wire.RefusedGenerationConflict, fmt.Sprintf("the cluster was re-formed twice as generation %d, around member %s there and around %s here", mine, peer.ReformedBy, v.reformedBy)
+		return wire.RefusedGenerationConflict, fmt.Sprintf("the cluster was re-formed twice as generation %d, "+
+			"around member %s there and around %s here", mine, peer.ReformedBy, v.reformedBy)
 	case peer.Generation < mine:
-		return wire.RefusedOldGeneration, fmt.Sprintf("its data directory is from before the cluster was re-formed (generation %d, the cluster has %d); changes that only this directory has are lost", peer.Generation, mine)
+		return wire.RefusedOldGeneration, fmt.Sprintf("its data directory is from before the cluster was re-formed "+
+			"(generation %d, the cluster has %d); changes that only this directory has are lost", peer.Generation, mine)
 	}
-	return wire.RefusedNewGeneration, fmt.Sprintf("it belongs to the re-formed cluster (generation %d), but this node's data is from before (generation %d), so this node stops", peer.Generation, mine)
+	return wire.RefusedNewGeneration, fmt.Sprintf("it belongs to the re-formed cluster (generation %d), "+
+		"but this node's data is from before (generation %d), so this node stops", peer.Generation, mine)
 }
 
 // IsNews reports whether the peer's Hello carries new information, such as a new

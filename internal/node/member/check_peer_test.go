@@ -16,7 +16,8 @@ func someone(name string, epoch uint64, boots ...string) wire.Hello {
 	inc := cluster.Incarnation{15: 1}
 	copy(inc[:], name)
 	return wire.Hello{
-		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Purpose: wire.ForMessages, Cluster: "c", ClusterID: cluster.ClusterID{7}, Stage: wire.InCluster,
+		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Purpose: wire.ForMessages, Cluster: "c",
+		ClusterID: cluster.ClusterID{7}, Stage: wire.InCluster,
 		Self:  wire.Identity{Incarnation: inc, NodeID: inc.NodeID(), Name: name, PeerAddr: name + ":1"},
 		Epoch: epoch, Boots: boots,
 	}
@@ -78,9 +79,15 @@ func TestJudge(t *testing.T) {
 		{"an older image, started often since", someone("n2", 7, "7", "6", "5", "four"), nil, wire.RefusedRolledBack, false},
 		{"without boots", someone("n2", 4), nil, wire.RefusedRolledBack, false},
 		{"the same run at another address", someone("n2", 5, "five"), func(h *wire.Hello) { h.Self.PeerAddr = "x:1" }, "", true},
-		{"the next run at another address", someone("n2", 6, "six", "five"), func(h *wire.Hello) { h.Self.PeerAddr = "x:1" }, wire.RefusedMoving, true},
-		{"the next run at its address in capital letters", someone("n2", 6, "six", "five"), func(h *wire.Hello) { h.Self.PeerAddr = strings.ToUpper(h.Self.PeerAddr) }, "", true},
-		{"its question", someone("n2", 6, "six", "five"), func(h *wire.Hello) { h.Self.PeerAddr, h.Purpose = "x:1", wire.ForControl }, "", true},
+		{"the next run at another address", someone("n2", 6, "six", "five"), func(h *wire.Hello) {
+			h.Self.PeerAddr = "x:1"
+		}, wire.RefusedMoving, true},
+		{"the next run at its address in capital letters", someone("n2", 6, "six", "five"), func(h *wire.Hello) {
+			h.Self.PeerAddr = strings.ToUpper(h.Self.PeerAddr)
+		}, "", true},
+		{"its question", someone("n2", 6, "six", "five"), func(h *wire.Hello) {
+			h.Self.PeerAddr, h.Purpose = "x:1", wire.ForControl
+		}, "", true},
 		{"somebody never met", someone("n3", 1, "a"), nil, "", true},
 		{"somebody unknown", someone("n4", 1, "a"), nil, "", true},
 		{"of another cluster", someone("n2", 6, "six", "five"), func(h *wire.Hello) { h.ClusterID[0]++ }, wire.RefusedClusterID, false},

@@ -28,7 +28,8 @@ var (
 func (s *State) ended() error {
 	switch {
 	case s.Stage == wire.Removed:
-		return fmt.Errorf("%w (at index %d of cluster %s): its data directory can't be used again; start with an empty one to join as a new member",
+		return fmt.Errorf("%w (at index %d of cluster %s): its data directory can't be used again; "+
+			"start with an empty one to join as a new member",
 			ErrRemoved, s.Tombstone, s.ClusterID)
 	case s.RolledBack != "":
 		return fmt.Errorf("%w: %s", ErrRolledBack, ErrorText(s.RolledBack))

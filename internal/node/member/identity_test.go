@@ -24,19 +24,30 @@ func TestJudgeIdentity(t *testing.T) {
 		{"a member", view(), true, func(*wire.Hello) {}, ""},
 		{"a member that is dialled", view(), false, func(*wire.Hello) {}, ""},
 		{"only a later version", view(), true, func(h *wire.Hello) { h.Protocol = wire.MaxProtocol + 1 }, wire.RefusedProtocol},
-		{"only an earlier version", view(), true, func(h *wire.Hello) { h.Protocol, h.MaxProtocol = wire.MinProtocol-1, 0 }, wire.RefusedProtocol},
+		{"only an earlier version", view(), true, func(h *wire.Hello) {
+			h.Protocol, h.MaxProtocol = wire.MinProtocol-1, 0
+		}, wire.RefusedProtocol},
 		{"a release that speaks only version 1", view(), true, func(h *wire.Hello) { h.Protocol, h.MaxProtocol = 1, 0 }, ""},
 		{"a release that speaks a later version as well", view(), true, func(h *wire.Hello) { h.MaxProtocol = 99 }, ""},
 		{"another name", view(), true, func(h *wire.Hello) { h.Cluster = "d" }, wire.RefusedCluster},
 		{"for somebody else", view(), true, func(h *wire.Hello) { h.To = someone("n3", 0).Self.NodeID }, wire.RefusedNotMe},
 		{"a made-up ID", view(), true, func(h *wire.Hello) { h.Self.NodeID++ }, wire.RefusedIncarnation},
 		{"another cluster that is dialled", view(), false, func(h *wire.Hello) { h.ClusterID[0]++ }, wire.RefusedClusterID},
-		{"another cluster, a question", view(), true, func(h *wire.Hello) { h.ClusterID[0]++; h.Purpose = wire.ForControl }, wire.RefusedClusterID},
+		{"another cluster, a question", view(), true, func(h *wire.Hello) {
+			h.ClusterID[0]++
+			h.Purpose = wire.ForControl
+		}, wire.RefusedClusterID},
 		{"one without a cluster", view(), true, func(h *wire.Hello) { h.ClusterID = cluster.ClusterID{} }, wire.RefusedUnknown},
-		{"one without a cluster, a question", view(), true, func(h *wire.Hello) { h.ClusterID, h.Purpose = cluster.ClusterID{}, wire.ForControl }, ""},
-		{"a member that doesn't know it yet", view(), false, func(h *wire.Hello) { h.ClusterID = cluster.ClusterID{} }, wire.RefusedNotMember},
+		{"one without a cluster, a question", view(), true, func(h *wire.Hello) {
+			h.ClusterID, h.Purpose = cluster.ClusterID{}, wire.ForControl
+		}, ""},
+		{"a member that doesn't know it yet", view(), false, func(h *wire.Hello) {
+			h.ClusterID = cluster.ClusterID{}
+		}, wire.RefusedNotMember},
 		{"messages to a node without a cluster", forming, true, func(*wire.Hello) {}, wire.RefusedNotMember},
-		{"an image to a node without a cluster", forming, true, func(h *wire.Hello) { h.Purpose = wire.ForSnapshot }, wire.RefusedNotMember},
+		{"an image to a node without a cluster", forming, true, func(h *wire.Hello) {
+			h.Purpose = wire.ForSnapshot
+		}, wire.RefusedNotMember},
 		{"a question to a node without a cluster", forming, true, func(h *wire.Hello) { h.Purpose = wire.ForControl }, ""},
 	} {
 		h := someone("n2", 5, "five", "four")

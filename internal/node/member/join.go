@@ -24,7 +24,8 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	case req.Join != nil:
 		m.handleJoin(peer, *req.Join, func(r wire.JoinReply) { reply(wire.Response{Join: &r}) })
 	case req.Change != nil && (!m.InCluster() || peer.ClusterID != m.view.Status.ClusterID):
-		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member", Reason: "only members of the same cluster may request changes"}})
+		reply(wire.Response{Change: &wire.ChangeReply{Status: wire.ChangeRefused, Code: "not_a_member",
+			Reason: "only members of the same cluster may request changes"}})
 	case req.Change != nil:
 		m.Change(*req.Change, func(r wire.ChangeReply) { reply(wire.Response{Change: &r}) })
 	default:

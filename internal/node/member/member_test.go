@@ -100,7 +100,8 @@ func TestUselessImageIsLetGo(t *testing.T) {
 	draft, err := s.m.disk.Snapshots.Draft()
 	must(t, err)
 	md := meta.GetMetadata()
-	img, err := draft.Commit(snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState(), Membership: s.m.rep.Membership()})
+	img, err := draft.Commit(snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState(),
+		Membership: s.m.rep.Membership()})
 	must(t, err)
 	peer := wire.Hello{Self: wire.Identity{NodeID: 7}}
 	message, err := proto.Marshal(&raftpb.Message{

@@ -41,7 +41,8 @@ func TestTwoClustersAreTold(t *testing.T) {
 	told := func() bool {
 		for _, r := range s.m.view.Why {
 			if r.Code == "conflict_two_clusters" {
-				if r.WayOut == "" || r.Addr != "foe:1" || !strings.Contains(r.Text, foe.ClusterID.String()) || !strings.Contains(r.Text, s.m.state.ClusterID.String()) {
+				if r.WayOut == "" || r.Addr != "foe:1" || !strings.Contains(r.Text, foe.ClusterID.String()) ||
+					!strings.Contains(r.Text, s.m.state.ClusterID.String()) {
 					t.Errorf("%+v", r)
 				}
 				return true

@@ -75,7 +75,8 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	case last.copiedBoot != "" && slices.Contains(peer.Boots, last.copiedBoot):
 		what = fmt.Sprintf("its epoch is %d, and it started while an earlier process with that disk was still running", peer.Epoch)
 	case isMember && peer.Run().Boot != last.movedBoot && !strings.EqualFold(v.Addr(m), peer.Self.PeerAddr):
-		return wire.RefusedMoving, fmt.Sprintf("its address was %s before; this member is checking whether it has left that address", v.Addr(m))
+		return wire.RefusedMoving, fmt.Sprintf("its address was %s before; this member is checking whether it has left that address",
+			v.Addr(m))
 	default:
 		return "", ""
 	}

@@ -100,7 +100,8 @@ func TestMeetIsRemembered(t *testing.T) {
 		t.Fatal("the loop waited for the disk")
 	}
 	s.run()
-	want := map[cluster.NodeID]wire.Run{someone("n2", 0).Self.NodeID: {Epoch: 6, Boot: "six"}, someone("n3", 0).Self.NodeID: {Epoch: 1, Boot: "one"}}
+	want := map[cluster.NodeID]wire.Run{someone("n2", 0).Self.NodeID: {Epoch: 6, Boot: "six"},
+		someone("n3", 0).Self.NodeID: {Epoch: 1, Boot: "one"}}
 	if s.saves != 2 || !maps.Equal(s.peers.Met, want) {
 		t.Errorf("%d saves, at last %v", s.saves, s.peers.Met)
 	}

@@ -51,7 +51,8 @@ func (m *Member) loadPin() error {
 	case found && m.pin.ClusterID.IsZero():
 		return fmt.Errorf("%w: %s names no cluster; restore the file, or delete it if the node's cluster no longer exists", ErrPin, path)
 	case found && inCluster && m.pin.ClusterID != m.state.ClusterID:
-		return fmt.Errorf("%w: %s says that this node is in cluster %s, but its data directory says %s; one of the two belongs to another node. Give each node its own, or delete the pin if the data directory is right",
+		return fmt.Errorf("%w: %s says that this node is in cluster %s, but its data directory says %s; "+
+			"one of the two belongs to another node. Give each node its own, or delete the pin if the data directory is right",
 			ErrPin, path, m.pin.ClusterID, m.state.ClusterID)
 	case !found && inCluster:
 		return m.savePin(m.state.ClusterID)

@@ -111,7 +111,8 @@ func TestPinOfAMember(t *testing.T) {
 	if err := boot(func(datadir.PinFile) {}); err != nil {
 		t.Errorf("as it was: %v", err)
 	}
-	for _, p := range []Pin{{Cluster: "test", ClusterID: cluster.ClusterID{9}}, {Cluster: "other", ClusterID: cluster.ClusterID{9}}, {Cluster: "test"}} {
+	for _, p := range []Pin{{Cluster: "test", ClusterID: cluster.ClusterID{9}},
+		{Cluster: "other", ClusterID: cluster.ClusterID{9}}, {Cluster: "test"}} {
 		if err := boot(write(p)); !errors.Is(err, ErrPin) {
 			t.Errorf("%+v: %v", p, err)
 		}

@@ -19,7 +19,8 @@ func (m *Member) SnapshotReceived(peer wire.Hello, img *snapshot.Snapshot, relea
 	switch {
 	case x == nil || meta.GetIndex() != img.Index || meta.GetTerm() != img.Term ||
 		!bytes.Equal(x.GetSnapshot().GetData(), raftSnapshot(img).GetData()):
-		m.runtime.Warn("a received snapshot doesn't match the Raft message that announced it", fmt.Errorf("index %d from %s", img.Index, peer.Self.NodeID))
+		m.runtime.Warn("a received snapshot doesn't match the Raft message that announced it",
+			fmt.Errorf("index %d from %s", img.Index, peer.Self.NodeID))
 		release()
 	case m.rep == nil:
 		release()

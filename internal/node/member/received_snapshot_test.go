@@ -65,7 +65,8 @@ func TestOvertakingImageIsUsed(t *testing.T) {
 	s.m.SnapshotRefused(s.offered(s.meta(committed + 20)))
 	s.rest()
 	if applied, _ := s.m.Indexes(); applied != came.Index || s.restored != came.Index || s.writer.Log.FirstIndex() != came.Index+1 {
-		t.Errorf("applied %d, machine restored to %d, log from %d; the image in the store is at %d", applied, s.restored, s.writer.Log.FirstIndex(), came.Index)
+		t.Errorf("applied %d, machine restored to %d, log from %d; the image in the store is at %d",
+			applied, s.restored, s.writer.Log.FirstIndex(), came.Index)
 	}
 }
 

@@ -103,7 +103,8 @@ func finishReform(log *raftlog.Log, r *Reform) error {
 		return nil
 	}
 	if last := log.LastIndex(); last+1 != r.Index {
-		return fmt.Errorf("%w: the cluster was re-formed at index %d, but the log ends at %d; restore the directory, or re-form the cluster around another member", ErrCorrupt, r.Index, last)
+		return fmt.Errorf("%w: the cluster was re-formed at index %d, but the log ends at %d; restore the directory, "+
+			"or re-form the cluster around another member", ErrCorrupt, r.Index, last)
 	}
 	err := log.Append([]raftlog.Batch{{
 		Entries:   []*raftpb.Entry{replica.ReformEntry(r.Only, r.Generation, r.Index, r.Term)},

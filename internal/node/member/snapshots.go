@@ -231,7 +231,8 @@ func (m *Member) checkSize() {
 		steady := settled && s.machineBytes-size <= steadyBytes
 		s.checkingSize, s.machineBytes = false, size
 		// A second snapshot at the same index is not possible.
-		if applied, _ := m.Indexes(); steady && s.current.img != nil && applied > s.current.img.Index && s.current.img.Size() > 2*size+snapshotSlack {
+		if applied, _ := m.Indexes(); steady && s.current.img != nil && applied > s.current.img.Index &&
+			s.current.img.Size() > 2*size+snapshotSlack {
 			m.takeSnapshot()
 		}
 	})

@@ -38,7 +38,8 @@ func (m *Member) becomeMember() error {
 func (m *Member) checkDisk() error {
 	img := m.disk.Snapshots.Newest()
 	if m.state.Begun && (img == nil || m.disk.Log.LastIndex() == 0) {
-		return fmt.Errorf("%w: this node is a member of cluster %s, but its log or snapshot is gone; restore the directory, or remove the member and start it with an empty one", ErrCorrupt, m.state.ClusterID)
+		return fmt.Errorf("%w: this node is a member of cluster %s, but its log or snapshot is gone; "+
+			"restore the directory, or remove the member and start it with an empty one", ErrCorrupt, m.state.ClusterID)
 	}
 	if img != nil {
 		if err := m.finishInstall(img); err != nil {
@@ -49,7 +50,9 @@ func (m *Member) checkDisk() error {
 		return err
 	}
 	if last := m.disk.Log.LastIndex(); m.disk.Opened > last {
-		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log ends at %d, so entries are missing; restore the directory, or remove the member and start it with an empty one", ErrCorrupt, m.disk.Opened, last)
+		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log ends at %d, "+
+			"so entries are missing; restore the directory, or remove the member and start it with an empty one",
+			ErrCorrupt, m.disk.Opened, last)
 	}
 	return nil
 }

@@ -67,7 +67,8 @@ func TestBoots(t *testing.T) {
 	for n := 1; n <= keptBoots+3; n++ {
 		d := open(t, fs, "a")
 		boots := d.Identity().Boots
-		if len(boots) != min(n, keptBoots) || len(boots[0]) != 16 || slices.Contains(boots[1:], boots[0]) || !slices.Equal(boots[1:], was[:len(boots)-1]) {
+		if len(boots) != min(n, keptBoots) || len(boots[0]) != 16 || slices.Contains(boots[1:], boots[0]) ||
+			!slices.Equal(boots[1:], was[:len(boots)-1]) {
 			t.Fatalf("boot %d: %v after %v", n, boots, was)
 		}
 		was = boots
@@ -114,8 +115,12 @@ func TestRefusals(t *testing.T) {
 		want    error
 		says    []string
 	}{
-		{"foreign", func(fs *crashfs.FS) { _ = fs.WriteFile(path+"/base.db", nil) }, ErrForeign, []string{"base.db", path, "choose another directory"}},
-		{"identity gone", func(fs *crashfs.FS) { _ = fs.Remove(path + "/identity") }, ErrDamaged, []string{path + "/identity", `"log"`, "the file is missing"}},
+		{"foreign", func(fs *crashfs.FS) {
+			_ = fs.WriteFile(path+"/base.db", nil)
+		}, ErrForeign, []string{"base.db", path, "choose another directory"}},
+		{"identity gone", func(fs *crashfs.FS) {
+			_ = fs.Remove(path + "/identity")
+		}, ErrDamaged, []string{path + "/identity", `"log"`, "the file is missing"}},
 		{"identity empty", func(fs *crashfs.FS) { _ = fs.WriteFile(path+"/identity", nil) }, ErrDamaged, []string{path + "/identity"}},
 		{"other node", func(fs *crashfs.FS) {}, ErrOtherNode, []string{`"a"`, `"b"`, path, "directory of its own"}},
 		{"in use", nil, ErrInUse, []string{path, "stop that node", "choose another directory"}},
@@ -271,7 +276,8 @@ func TestGolden(t *testing.T) {
 	if err := fs.MkdirAll(path, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	const identity = `{"format":1,"crc32c":"0128d29c","body":{"incarnation":"000102030405060708090a0b0c0d0e0f","name":"a","epoch":41,"boots":["00112233445566ff"],"created":"2026-01-02T03:04:05Z"}}` + "\n"
+	const identity = `{"format":1,"crc32c":"0128d29c","body":{"incarnation":"000102030405060708090a0b0c0d0e0f","name":"a",` +
+		`"epoch":41,"boots":["00112233445566ff"],"created":"2026-01-02T03:04:05Z"}}` + "\n"
 	const saved = `{"format":1,"crc32c":"3db3cc36","body":{"Ballot":7}}` + "\n"
 	for name, s := range map[string]string{"identity": identity, "state": saved} {
 		if err := fs.WriteFile(path+"/"+name, []byte(s)); err != nil {
@@ -279,9 +285,11 @@ func TestGolden(t *testing.T) {
 		}
 	}
 	d := open(t, fs, "a")
-	want := Identity{Incarnation: cluster.Incarnation{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}, Name: "a", Epoch: 42, Boots: d.Identity().Boots}
+	want := Identity{Incarnation: cluster.Incarnation{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}, Name: "a",
+		Epoch: 42, Boots: d.Identity().Boots}
 	var s state
-	if ok, err := d.LoadState(&s); !reflect.DeepEqual(d.Identity(), want) || !slices.Equal(want.Boots[1:], []string{"00112233445566ff"}) || !ok || err != nil || s.Ballot != 7 {
+	if ok, err := d.LoadState(&s); !reflect.DeepEqual(d.Identity(), want) ||
+		!slices.Equal(want.Boots[1:], []string{"00112233445566ff"}) || !ok || err != nil || s.Ballot != 7 {
 		t.Errorf("read %+v, %+v, %v", d.Identity(), s, err)
 	}
 	if err := d.SaveState(s); err != nil {

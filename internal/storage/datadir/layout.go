@@ -38,7 +38,8 @@ func hasIdentity(fs fsys.FS, path string) (bool, error) {
 		return true, nil
 	}
 	if slices.Contains(names, assemblyDir) {
-		return false, fmt.Errorf("%s is %w: the command that created it was interrupted; repeat the command, or empty the directory", path, ErrAssembling)
+		return false, fmt.Errorf("%s is %w: the command that created it was interrupted; repeat the command, or empty the directory",
+			path, ErrAssembling)
 	}
 	slices.Sort(names)
 	if slices.Contains(names, stateFile) { // other names, such as asideDir, must not hide this one

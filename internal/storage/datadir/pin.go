@@ -66,7 +66,8 @@ func (p *PinFile) LoadPin(v any) (bool, error) {
 	if errors.Is(err, ErrDamaged) {
 		reason = "was changed, or was not written by muster"
 	}
-	return false, fmt.Errorf("%w %s: the pin file %s, so this node can't tell which cluster it belonged to; restore the file, or delete it if that cluster is gone for good",
+	return false, fmt.Errorf("%w %s: the pin file %s, so this node can't tell which cluster it belonged to; "+
+		"restore the file, or delete it if that cluster is gone for good",
 		ErrDamaged, p.path, reason)
 }
 

@@ -36,7 +36,8 @@ func TestPin(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.LoadPin(&got); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "delete it") {
+		if _, err := p.LoadPin(&got); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), path) ||
+			!strings.Contains(err.Error(), "delete it") {
 			t.Errorf("%.10q: %v", text, err)
 		}
 	}

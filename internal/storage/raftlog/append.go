@@ -60,7 +60,8 @@ func (l *Log) check(bs []Batch) (size int64, sync bool, err error) {
 		for k, e := range b.Entries {
 			index := e.GetIndex()
 			if k > 0 && index != last+1 || index < first || index > last+1 {
-				return 0, false, fmt.Errorf("append entry %d to the raft log, which has entries %d to %d: the index is out of range", index, first, last)
+				return 0, false, fmt.Errorf("append entry %d to the raft log, which has entries %d to %d: the index is out of range",
+					index, first, last)
 			}
 			last = index
 			size += entryHead + int64(len(e.GetData()))

@@ -89,7 +89,8 @@ func (m model) after(bs ...Batch) model {
 // begin anywhere between the model's base and its compaction.
 func (m *model) diff(l *Log) string {
 	got := l.HardState()
-	if (got == nil) != (m.hard == nil) || got.GetTerm() != m.hard.GetTerm() || got.GetVote() != m.hard.GetVote() || got.GetCommit() != m.hard.GetCommit() {
+	if (got == nil) != (m.hard == nil) || got.GetTerm() != m.hard.GetTerm() || got.GetVote() != m.hard.GetVote() ||
+		got.GetCommit() != m.hard.GetCommit() {
 		return fmt.Sprintf("hard state %v, want %v", got, m.hard)
 	}
 	mark := l.FirstIndex() - 1
@@ -110,7 +111,8 @@ func (m *model) diff(l *Log) string {
 	}
 	for k, e := range es {
 		want := m.entries[mark-m.base.Index+uint64(k)]
-		if e.GetIndex() != want.GetIndex() || e.GetTerm() != want.GetTerm() || e.GetType() != want.GetType() || !bytes.Equal(e.GetData(), want.GetData()) {
+		if e.GetIndex() != want.GetIndex() || e.GetTerm() != want.GetTerm() || e.GetType() != want.GetType() ||
+			!bytes.Equal(e.GetData(), want.GetData()) {
 			return fmt.Sprintf("entry %d is %v, want %v", want.GetIndex(), e, want)
 		}
 	}

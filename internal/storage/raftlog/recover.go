@@ -50,7 +50,8 @@ func (l *Log) recover() error {
 	l.torn = s.torn()
 	if missing := l.x.missing; missing != nil {
 		file := filepath.Join(l.dir, segmentName(chain[0].begin.prev))
-		return &CorruptError{File: file, Reason: fmt.Sprintf("the file is missing, and with it entries from %d to %d", missing.Index+1, l.x.mark.Index)}
+		return &CorruptError{File: file, Reason: fmt.Sprintf("the file is missing, and with it entries from %d to %d",
+			missing.Index+1, l.x.mark.Index)}
 	}
 	if l.opt.Accept != nil {
 		if err := l.opt.Accept(l.x.last()); err != nil {

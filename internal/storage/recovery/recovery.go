@@ -213,7 +213,8 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	case r.Unfit != "":
 		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, member.ErrorText(r.Unfit))
 	case name != "" && name != r.Cluster:
-		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory", ErrUnfit, r.Cluster, name)
+		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
+			ErrUnfit, r.Cluster, name)
 	}
 	out := Outcome{Before: p.held.Reformed()}
 	if !out.Before {

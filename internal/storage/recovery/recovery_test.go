@@ -40,7 +40,8 @@ func lay(t *testing.T, entries []entry, commit uint64) (*crashfs.FS, []cluster.M
 	all := []cluster.Member{{ID: inc.NodeID(), Incarnation: inc, Name: "n1", PeerAddr: "n1:1", Role: cluster.Voter}}
 	for i := 2; i <= 5; i++ {
 		inc := cluster.Incarnation{byte(i)}
-		all = append(all, cluster.Member{ID: inc.NodeID(), Incarnation: inc, Name: fmt.Sprint("n", i), PeerAddr: "x:1", Role: cluster.Voter})
+		all = append(all, cluster.Member{ID: inc.NodeID(), Incarnation: inc, Name: fmt.Sprint("n", i), PeerAddr: "x:1",
+			Role: cluster.Voter})
 	}
 	m := cluster.Membership{Cluster: "c", ID: cluster.ClusterID{7}}
 	conf := &raftpb.ConfState{}
@@ -93,7 +94,8 @@ func (e entry) encode(t *testing.T, index uint64, all []cluster.Member) *raftpb.
 		}
 		return out
 	}
-	out.Data = wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{Origin: all[0].ID, Seq: index}, [][]byte{fmt.Append(nil, "command ", index)})
+	out.Data = wire.AppendGroup([]byte{byte(wire.EntryCommands)}, wire.RequestID{Origin: all[0].ID, Seq: index},
+		[][]byte{fmt.Append(nil, "command ", index)})
 	return out
 }
 
@@ -153,7 +155,8 @@ func TestForceNew(t *testing.T) {
 			before := logOf(t, fs)
 			r, err := Inspect(path, Options{FS: fs})
 			check(t, err)
-			if r.Joint != c.joint || (r.Unfit != "") != c.unfit || r.Committed != 2 || r.LastTerm != 2 || r.Cluster != "c" || r.Generation != 0 {
+			if r.Joint != c.joint || (r.Unfit != "") != c.unfit || r.Committed != 2 || r.LastTerm != 2 ||
+				r.Cluster != "c" || r.Generation != 0 {
 				t.Fatalf("before: %+v", r)
 			}
 			out, err := ForceNew(path, Options{FS: fs, Cluster: "c"})
@@ -262,11 +265,13 @@ func TestForceNewCrashAtEveryStep(t *testing.T) {
 			if err != nil {
 				t.Fatalf("power lost at operation %d, %v: %v", at, crashfs.Mode(mode), err)
 			}
-			if old, done := r.Generation == 0 && len(r.Members) == 5 && r.LastIndex == 3, r.Generation == 1 && len(r.Members) == 1 && r.LastIndex == 4; !old && !done {
+			if old, done := r.Generation == 0 && len(r.Members) == 5 && r.LastIndex == 3, r.Generation == 1 &&
+				len(r.Members) == 1 && r.LastIndex == 4; !old && !done {
 				t.Fatalf("power lost at operation %d, %v: neither old nor new: %+v", at, crashfs.Mode(mode), r)
 			}
 			out, err := ForceNew(path, Options{FS: img, Cluster: "c"})
-			if err != nil || out.Generation != 1 || out.Kept != 3 || out.LastIndex != 4 || !slices.Equal(ids(out.Members), ids(all[:1])) || len(out.Lost) != 4 {
+			if err != nil || out.Generation != 1 || out.Kept != 3 || out.LastIndex != 4 ||
+				!slices.Equal(ids(out.Members), ids(all[:1])) || len(out.Lost) != 4 {
 				t.Fatalf("power lost at operation %d, %v, and done again: %+v, %v", at, crashfs.Mode(mode), out, err)
 			}
 		}

@@ -268,7 +268,8 @@ func TestEveryOperationFailsOnce(t *testing.T) {
 						t.Fatalf("%s: %v", what, err)
 					case err == nil && failed().Kind != crashfs.Remove:
 						t.Fatalf("%s: nobody noticed", what)
-					case err != nil && (!errors.Is(err, fault.Err) || !errors.Is(err, kindOf(failed(), fault.Err)) && !errors.Is(err, errMachine)):
+					case err != nil && (!errors.Is(err, fault.Err) ||
+						!errors.Is(err, kindOf(failed(), fault.Err)) && !errors.Is(err, errMachine)):
 						t.Fatalf("%s: %v", what, err)
 					}
 					rng := rand.New(rand.NewPCG(uint64(n), 7))

@@ -108,7 +108,8 @@ func FuzzProgress(f *testing.F) {
 			t.Fatal(err)
 		case r.file > 1 || r.file == 1 && (!bytes.Equal(data, whole) || r.offset > 0):
 			t.Fatalf("file %d, offset %d: more than there is", r.file, r.offset)
-		case r.offset > 0 && (uint64(r.offset) != offset || offset > uint64(len(data)) || r.sum.Sum32() != crc || crc32.Checksum(data[:offset], castagnoli) != crc):
+		case r.offset > 0 && (uint64(r.offset) != offset || offset > uint64(len(data)) || r.sum.Sum32() != crc ||
+			crc32.Checksum(data[:offset], castagnoli) != crc):
 			t.Fatalf("offset %d of %d bytes, noted %d", r.offset, len(data), offset)
 		}
 	})

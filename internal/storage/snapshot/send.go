@@ -39,7 +39,8 @@ func Send(ctx context.Context, conn net.Conn, snap *Snapshot, opt SendOptions) e
 	}
 	s := &sender{
 		stream: &stream{conn: conn}, snap: snap, opt: opt, total: snap.Size(),
-		frame: append(make([]byte, wire.FrameHeaderLen), buffer(snap.Size())...), responses: make(chan response, 1), waits: make(chan struct{}, 1),
+		frame: append(make([]byte, wire.FrameHeaderLen), buffer(snap.Size())...), responses: make(chan response, 1),
+		waits: make(chan struct{}, 1),
 	}
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()

@@ -40,7 +40,8 @@ func (s *Snapshot) Size() int64 { return s.manifest().total() }
 
 // changed returns the error for a file that differs from the manifest.
 func changed(name string, f File, size int64, sum uint32) error {
-	return fmt.Errorf("%w: %s: bytes 0 to %d: the file has changed since it was written (its checksum is %08x, but the manifest lists %08x for %d bytes)",
+	return fmt.Errorf("%w: %s: bytes 0 to %d: the file has changed since it was written (its checksum is %08x, "+
+		"but the manifest lists %08x for %d bytes)",
 		ErrDamaged, name, size, sum, f.CRC32C, f.Size)
 }
 
