@@ -193,7 +193,7 @@ func (f *Flags) registerTLS(set *pflag.FlagSet) {
 		"file with the certificate (PEM) of the authority that signs the certificates of clients and of the members' client ports")
 	set.BoolVar(&c.ClientAuth, "tls-client-auth", false, "accept only clients with a certificate that --tls-ca has signed")
 	set.StringVar(&c.ClientCertFile, "tls-client-cert", "",
-		"file with the certificate (PEM) for requests to the client ports of other members (default: --tls-cert)")
+		"file with the certificate (PEM) for requests to members of earlier releases (default: --tls-cert)")
 	set.StringVar(&c.ClientKeyFile, "tls-client-key", "", "file with the private key (PEM) of --tls-client-cert")
 	set.BoolVar(&c.Auto, "auto-tls", false,
 		"use TLS for clients with a self-signed certificate, which is kept in --data-dir; clients can't verify it")
