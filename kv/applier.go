@@ -45,7 +45,7 @@ type applier struct {
 	database       *engine.Database // the database that Apply writes to
 	wanted         bool             // a caller waits for the response of the current command
 	baseRevision   int64            // revision before the current command
-	firstChange    int              // len(pending.changes) before the current command
+	firstChange    int              // len(pending.Changes) before the current command
 	changeCount    int              // changes of the current command, including those in partial batches
 	partialBatches int              // number of partial batches that the current Apply call has written
 	spansCalls     bool             // a migration makes changes visible in another Apply call than the one that stores them
