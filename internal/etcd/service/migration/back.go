@@ -26,7 +26,9 @@ import (
 // passes progress messages to report.
 //
 // Back keeps no state besides etcd's revision, so it can be called again after an error.
-func Back(ctx context.Context, from, to migrationstate.Cluster, options migrationstate.Switch, report func(activity string)) (revision int64, err error) {
+func Back(
+	ctx context.Context, from, to migrationstate.Cluster, options migrationstate.Switch, report func(activity string),
+) (revision int64, err error) {
 	b := &back{options: options, report: report, keeper: keeper{leases: map[int64]keptLease{}}}
 	var keeping sync.WaitGroup
 	defer keeping.Wait()

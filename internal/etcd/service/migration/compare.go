@@ -60,7 +60,8 @@ func (c *comparison) advance(ctx context.Context) error {
 func (c *comparison) compareAll(ctx context.Context) error {
 	for from := allKeys; ; {
 		revision := c.revision()
-		err := c.muster.RangeStream(ctx, &pb.RangeRequest{Key: from, RangeEnd: allKeys, Revision: revision}, stepBytes, func(part *pb.RangeResponse) error {
+		rest := &pb.RangeRequest{Key: from, RangeEnd: allKeys, Revision: revision}
+		err := c.muster.RangeStream(ctx, rest, stepBytes, func(part *pb.RangeResponse) error {
 			if len(part.Kvs) == 0 {
 				return nil
 			}
@@ -116,13 +117,15 @@ func (c *comparison) compareEach(ctx context.Context, revision int64, ours []*mv
 // error unless the result starts with muster's key-value pairs, which are passed as ours.
 // A nil end selects a single key.
 func (c *comparison) compareRange(ctx context.Context, from, end []byte, revision int64, ours []*mvccpb.KeyValue) error {
-	theirs, err := c.etcd.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: int64(len(ours)), Serializable: true})
+	req := &pb.RangeRequest{Key: from, RangeEnd: end, Revision: revision, Limit: int64(len(ours)), Serializable: true}
+	theirs, err := c.etcd.Range(ctx, req)
 	if err != nil {
 		return err
 	}
 	for i, kv := range ours {
 		if i >= len(theirs.Kvs) || !proto.Equal(kv, theirs.Kvs[i]) {
-			return fmt.Errorf("%w at revision %d: the comparison failed at a key whose mod_revision in muster is %d", errDiffers, revision, kv.ModRevision)
+			return fmt.Errorf("%w at revision %d: the comparison failed at a key whose mod_revision in muster is %d",
+				errDiffers, revision, kv.ModRevision)
 		}
 	}
 	return nil

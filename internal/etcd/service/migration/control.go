@@ -47,8 +47,8 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	}
 	if r.ReadOnly() {
 		source.ID = r.Source.ID
-	} else if err := m.checkNewCluster(); err != nil {
-		return err
+	} else if m.revision() > 1 || len(m.Store.Leases()) > 0 || m.Store.Auth().Revision() > 1 {
+		return refusedf("this cluster has or had keys, leases, users or roles; a migration needs a new cluster")
 	}
 	remote, err := connect(ctx, source, 0)
 	if err != nil {
@@ -68,14 +68,6 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	}
 	next := migrationstate.Control{Phase: migrationstate.Following, Source: remote.cluster, Stopped: r.ReadOnly() && r.Stopped}
 	return m.propose(ctx, r, migrationstate.Step{Control: &next, Compared: new(int64)})
-}
-
-// checkNewCluster returns an error unless the store is empty.
-func (m *Migrator) checkNewCluster() error {
-	if m.revision() > 1 || len(m.Store.Leases()) > 0 || m.Store.Auth().Revision() > 1 {
-		return refusedf("this cluster has or had keys, leases, users or roles; a migration needs a new cluster")
-	}
-	return nil
 }
 
 // Finish tells the leader to finish the migration. [Migrator.Status] shows the result.
@@ -114,7 +106,8 @@ func (m *Migrator) Abort(ctx context.Context) error {
 	case r.Phase == migrationstate.Finished:
 		return refusedf("the migration is finished; `muster migrate back` returns to etcd")
 	}
-	return m.propose(ctx, r, migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Aborted, Source: r.Source, Stopped: r.Stopped}})
+	next := migrationstate.Control{Phase: migrationstate.Aborted, Source: r.Source, Stopped: r.Stopped}
+	return m.propose(ctx, r, migrationstate.Step{Control: &next})
 }
 
 // Return is the body of POST /v1/migration/back, and the result of `muster migrate back`.
@@ -135,5 +128,6 @@ func (m *Migrator) NoteReturn(ctx context.Context, back Return) error {
 	if err := m.require(ctx); err != nil {
 		return err
 	}
-	return m.propose(ctx, r, migrationstate.Step{Control: &migrationstate.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}})
+	next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}
+	return m.propose(ctx, r, migrationstate.Step{Control: &next})
 }

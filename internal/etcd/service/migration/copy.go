@@ -67,7 +67,8 @@ func (s *session) copySnapshot(ctx context.Context, f *etcdsnap.File) error {
 	if err := s.applyLeases(ctx, f.Leases, nil); err != nil {
 		return err
 	}
-	return s.apply(ctx, migrationstate.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)})
+	step := migrationstate.Step{After: w.last, Revision: f.Revision, Compacted: f.Compacted, Auth: &f.Auth, Compared: new(int64)}
+	return s.apply(ctx, step)
 }
 
 // copyThrough copies puts and deletes from the snapshot f to the local store. It starts

@@ -20,7 +20,8 @@ import (
 // deletes and lets leases expire. Reads, watches, keep-alives and changes of users work
 // despite the alarm.
 func (r *remote) setAlarm(ctx context.Context, action pb.AlarmRequest_AlarmAction) error {
-	_, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: etcdsnap.MigrationAlarm, Alarm: pb.AlarmType_CORRUPT})
+	req := &pb.AlarmRequest{Action: action, MemberID: etcdsnap.MigrationAlarm, Alarm: pb.AlarmType_CORRUPT}
+	_, err := pb.NewMaintenanceClient(r.conn).Alarm(ctx, req)
 	return err
 }
 
@@ -212,7 +213,8 @@ func (s *session) stopWrites(ctx context.Context) error {
 // muster never accept writes at the same time.
 func (m *Migrator) failFinish(ctx context.Context, r *migrationstate.Record, why string) error {
 	m.Log.Warn("the migration can't be finished", "err", why)
-	return m.propose(ctx, r, migrationstate.Step{Control: &migrationstate.Control{Phase: migrationstate.Following, Source: r.Source, Stopped: r.Stopped, Failure: why}})
+	next := migrationstate.Control{Phase: migrationstate.Following, Source: r.Source, Stopped: r.Stopped, Failure: why}
+	return m.propose(ctx, r, migrationstate.Step{Control: &next})
 }
 
 // resumeWrites clears the alarm that stops writes to etcd, and notes this in the

@@ -65,8 +65,6 @@ func (m *Migrator) require(ctx context.Context) error {
 	return m.Node.Require(ctx, Feature)
 }
 
-func (m *Migrator) required() bool { return m.Node.Status().Features.Has(Feature) }
-
 // needsSource reports whether c.Phase requires the leader to connect to etcd: to copy
 // data, to resume etcd's writes after an abort, or to look for writes after the switch.
 func needsSource(c migrationstate.Control) bool {
@@ -117,7 +115,8 @@ func (m *Migrator) recordDifference(ctx context.Context, found *migrationstate.R
 		r := m.Store.Migration()
 		finished := r.Phase == migrationstate.Finished
 		// A former leader that has missed the switch mistakes muster's own writes for a difference.
-		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) || finished && !m.required() {
+		if r.Difference() != "" || r.Returned != 0 || finished != (found.Phase == migrationstate.Finished) ||
+			finished && !m.Node.Status().Features.Has(Feature) {
 			return
 		}
 		next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Stopped: r.Stopped, Final: r.Final, Failure: difference.Error()}

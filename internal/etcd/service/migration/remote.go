@@ -162,7 +162,9 @@ func (r *remote) outgoing(ctx context.Context) (_ context.Context, token string)
 
 // interceptUnary sets a timeout, renews an expired token, and checks that the response
 // is from the right cluster.
-func (r *remote) interceptUnary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func (r *remote) interceptUnary(
+	ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if method == pb.Auth_Authenticate_FullMethodName {
@@ -179,10 +181,16 @@ func (r *remote) interceptUnary(ctx context.Context, method string, req, resp an
 	if err != nil {
 		return err
 	}
-	return r.checkCluster(resp.(interface{ GetHeader() *pb.ResponseHeader }).GetHeader())
+	id := resp.(interface{ GetHeader() *pb.ResponseHeader }).GetHeader().GetClusterId()
+	if id != 0 && r.cluster.ID != 0 && id != r.cluster.ID {
+		return fmt.Errorf("the endpoint belongs to cluster %x, but the migration began with cluster %x", id, r.cluster.ID)
+	}
+	return nil
 }
 
-func (r *remote) interceptStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (r *remote) interceptStream(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	// A linearizable read renews an expired auth token, and makes the remote member catch up
 	// with its leader before the stream opens.
 	if _, err := r.revision(ctx); err != nil {
@@ -190,13 +198,6 @@ func (r *remote) interceptStream(ctx context.Context, desc *grpc.StreamDesc, con
 	}
 	ctx, _ = r.outgoing(ctx)
 	return open(ctx, desc, conn, method, opts...)
-}
-
-func (r *remote) checkCluster(h *pb.ResponseHeader) error {
-	if id := h.GetClusterId(); id != 0 && r.cluster.ID != 0 && id != r.cluster.ID {
-		return fmt.Errorf("the endpoint belongs to cluster %x, but the migration began with cluster %x", id, r.cluster.ID)
-	}
-	return nil
 }
 
 // revision returns the current revision of the cluster, by a linearizable read.
