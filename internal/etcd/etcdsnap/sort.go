@@ -3,7 +3,6 @@ package etcdsnap
 import (
 	"bufio"
 	"bytes"
-	"container/heap"
 	"encoding/binary"
 	"io"
 	"os"
@@ -57,12 +56,8 @@ func (s *sorter) merge() (*merger, error) {
 	}
 	m, start := &merger{}, int64(0)
 	for _, end := range s.runEnds {
-		if end > start {
-			r := &run{in: bufio.NewReaderSize(io.NewSectionReader(s.file, start, end-start), 32<<10)}
-			if err := r.peek(); err != nil {
-				return nil, err
-			}
-			heap.Push(m, r)
+		if err := m.add(&run{in: bufio.NewReaderSize(io.NewSectionReader(s.file, start, end-start), 32<<10)}); err != nil {
+			return nil, err
 		}
 		start = end
 	}
@@ -77,40 +72,31 @@ type run struct {
 	start  []byte
 }
 
-func (r *run) peek() (err error) {
-	if r.length, err = binary.ReadUvarint(r.in); err == nil {
+// merger merges sorted sequences of records.
+type merger struct {
+	runs []*run // those that have records left, sorted by their next record
+}
+
+// add reads the start of the next record of r, and adds r to m.runs unless it has ended.
+func (m *merger) add(r *run) (err error) {
+	if r.length, err = binary.ReadUvarint(r.in); err == io.EOF {
+		return nil
+	}
+	if err == nil {
 		r.start, err = r.in.Peek(positionLen)
 	}
+	i, _ := slices.BinarySearchFunc(m.runs, r, func(a, b *run) int { return bytes.Compare(a.start, b.start) })
+	m.runs = slices.Insert(m.runs, i, r)
 	return err
 }
 
-// merger merges sorted sequences of records. It is a heap of the sequences that have
-// records left.
-type merger []*run
-
-// next returns the next record. The merger must not be empty.
+// next returns the next record. m.runs must not be empty.
 func (m *merger) next() ([]byte, error) {
-	r := (*m)[0]
+	r := m.runs[0]
+	m.runs = slices.Delete(m.runs, 0, 1)
 	record := make([]byte, r.length)
 	if _, err := io.ReadFull(r.in, record); err != nil {
 		return nil, err
 	}
-	err := r.peek()
-	if err == io.EOF {
-		heap.Pop(m)
-		return record, nil
-	}
-	heap.Fix(m, 0)
-	return record, err
-}
-
-func (m merger) Len() int           { return len(m) }
-func (m merger) Less(i, j int) bool { return bytes.Compare(m[i].start, m[j].start) < 0 }
-func (m merger) Swap(i, j int)      { m[i], m[j] = m[j], m[i] }
-func (m *merger) Push(r any)        { *m = append(*m, r.(*run)) }
-
-func (m *merger) Pop() any {
-	last := (*m)[len(*m)-1]
-	*m = (*m)[:len(*m)-1]
-	return last
+	return record, m.add(r)
 }

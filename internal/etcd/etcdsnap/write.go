@@ -88,7 +88,7 @@ func (w *Writer) Finish(ctx context.Context, st State, progress func(changes int
 		return err
 	}
 	err = db.Update(st.write)
-	for err == nil && records.Len() > 0 {
+	for err == nil && len(records.runs) > 0 {
 		err = cmp.Or(db.Update(func(tx *bolt.Tx) error { return w.writeChanges(tx, records) }), ctx.Err())
 		progress(w.written)
 	}
@@ -106,7 +106,7 @@ func (w *Writer) Finish(ctx context.Context, st State, progress func(changes int
 func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
 	b := tx.Bucket([]byte(keyBucket))
 	b.FillPercent = 1 // keys are only appended
-	for size := 0; size < transactionBytes && records.Len() > 0; w.written++ {
+	for size := 0; size < transactionBytes && len(records.runs) > 0; w.written++ {
 		record, err := records.next()
 		if err != nil {
 			return err
