@@ -84,14 +84,14 @@ func TestDamageIsSeen(t *testing.T) {
 type spoiler struct{}
 
 func (spoiler) Write(b []byte) (int, error) { clear(b); return len(b), nil }
-func (spoiler) Close() error                { return nil }
 
 // TestReadersAndWriters: a file may spoil what it is given, and an error of the
 // reader is none of the backup's.
 func TestReadersAndWriters(t *testing.T) {
 	i, _ := image(t)
 	b := whole(t, i)
-	if _, err := read(bytes.NewReader(b), func(File) (io.WriteCloser, error) { return spoiler{}, nil }); err != nil {
+	in := bytes.NewReader(b)
+	if _, err := read(in, func(f File) error { return readFile(in, f, spoiler{}) }); err != nil {
 		t.Errorf("written to files that change what they are given: %v", err)
 	}
 	for _, at := range []int{3, 100, len(b) / 2} {

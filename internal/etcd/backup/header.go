@@ -47,10 +47,7 @@ func (h *Header) Size() (int64, error) {
 }
 
 func (h *Header) sizeAfter(head int) int64 {
-	n := int64(head)
-	for _, f := range h.Files {
-		n += f.Size + crcLen
-	}
+	n := int64(head+len(h.Files)*crcLen) + h.Content()
 	return (n + blockLen - 1) / blockLen * blockLen
 }
 

@@ -14,46 +14,34 @@ import (
 // Verify reads a backup up to the end of its last file, and verifies the checksums of the
 // header and the files. It returns [etcdsnap.ErrDamaged] or an error of r.
 func Verify(r io.Reader) (Header, error) {
-	return read(r, func(File) (io.WriteCloser, error) { return nopCloser{io.Discard}, nil })
+	return read(r, func(f File) error { return readFile(r, f, io.Discard) })
 }
 
 // Extract writes the files of a backup into dir, which must be empty, and verifies their
 // checksums. On return the files are synced, but dir itself is not. After an error, dir
 // may hold some of the files. The errors are those of Verify and of fs.
 func Extract(r io.Reader, fs vfs.FS, dir string) (Header, error) {
-	return read(r, func(f File) (io.WriteCloser, error) {
+	return read(r, func(f File) error {
 		name := fs.PathJoin(dir, f.Path)
 		if err := fs.MkdirAll(fs.PathDir(name), 0o700); err != nil {
-			return nil, err
+			return err
 		}
 		out, err := fs.Create(name, vfs.WriteCategoryUnspecified)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		return syncing{out}, nil
+		return errors.Join(readFile(r, f, out), out.Sync(), out.Close())
 	})
 }
 
-// syncing is a file whose Close method syncs it first.
-type syncing struct{ vfs.File }
-
-func (s syncing) Close() error { return errors.Join(s.Sync(), s.File.Close()) }
-
-type nopCloser struct{ io.Writer }
-
-func (nopCloser) Close() error { return nil }
-
-func read(r io.Reader, create func(File) (io.WriteCloser, error)) (Header, error) {
+// read reads the header of a backup, and then calls consume to read each file from r.
+func read(r io.Reader, consume func(File) error) (Header, error) {
 	h, err := readHeader(r)
 	if err != nil {
 		return h, err
 	}
 	for _, f := range h.Files {
-		out, err := create(f)
-		if err != nil {
-			return h, err
-		}
-		if err := errors.Join(readFile(r, f, out), out.Close()); err != nil {
+		if err := consume(f); err != nil {
 			return h, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"path"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -24,23 +25,20 @@ type Image struct {
 func Open(fs vfs.FS, dir string, h Header) (*Image, error) {
 	i := &Image{Header: h, fs: fs, dir: dir}
 	i.Version, i.Files = version, nil
-	if err := i.list("", 0); err != nil {
+	if err := i.list(""); err != nil {
 		return nil, fmt.Errorf("list the image %s: %w", dir, err)
 	}
 	return i, i.check()
 }
 
-func (i *Image) list(below string, depth int) error {
+func (i *Image) list(below string) error {
 	names, err := i.fs.List(i.fs.PathJoin(i.dir, below))
 	if err != nil {
 		return err
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		rel := name
-		if below != "" {
-			rel = below + "/" + name
-		}
+		rel := path.Join(below, name)
 		info, err := i.fs.Stat(i.fs.PathJoin(i.dir, rel))
 		if err != nil {
 			return err
@@ -48,8 +46,8 @@ func (i *Image) list(below string, depth int) error {
 		switch {
 		case !info.IsDir():
 			i.Files = append(i.Files, File{Path: rel, Size: info.Size()})
-		case depth == 0:
-			if err := i.list(rel, depth+1); err != nil {
+		case below == "":
+			if err := i.list(rel); err != nil {
 				return err
 			}
 		default:
