@@ -113,11 +113,11 @@ func (h *Hub) dispatch() {
 	for _, c := range commits {
 		for i := range c.events {
 			e := &c.events[i]
-			for set := range h.index.forKey(e.Key) {
+			h.index.forKey(e.Key, func(set *watchSet) {
 				for _, w := range set.watchers {
 					h.addDue(w, e)
 				}
-			}
+			})
 		}
 		h.tail.add(c, h.Limits.Tail)
 	}

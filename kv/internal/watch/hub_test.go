@@ -92,11 +92,11 @@ func TestWatchIndex(t *testing.T) {
 		}
 		k := key()
 		got, want := map[*watcher]int{}, 0
-		for set := range x.forKey(k) {
+		x.forKey(k, func(set *watchSet) {
 			for _, w := range set.watchers {
 				got[w]++
 			}
-		}
+		})
 		for _, w := range all {
 			if keyrange.Of(w.Key, w.End).Contains(k) {
 				want++

@@ -2,7 +2,6 @@ package watch
 
 import (
 	"bytes"
-	"iter"
 	"math/rand/v2"
 
 	"github.com/musterhq/muster/internal/etcd/keyrange"
@@ -42,7 +41,8 @@ func (x *index) add(w *watcher) {
 		n := x.ranges.find(s)
 		if n == nil {
 			n = &rangeNode{span: s, priority: x.rnd.Uint64()}
-			x.ranges = x.ranges.insert(n)
+			before, after := x.ranges.split(s)
+			x.ranges = before.join(n.update()).join(after)
 		}
 		set = &n.set
 	}
@@ -51,9 +51,6 @@ func (x *index) add(w *watcher) {
 }
 
 func (x *index) remove(w *watcher) {
-	if w.set == nil {
-		return
-	}
 	delete(x.all, w)
 	set, last := w.set.watchers, len(w.set.watchers)-1
 	set[w.pos] = set[last]
@@ -71,14 +68,12 @@ func (x *index) remove(w *watcher) {
 	}
 }
 
-// forKey yields every set whose span contains key.
-func (x *index) forKey(key []byte) iter.Seq[*watchSet] {
-	return func(yield func(*watchSet) bool) {
-		if set := x.single[string(key)]; set != nil && !yield(set) {
-			return
-		}
-		x.ranges.containing(key, yield)
+// forKey calls visit for every set whose span contains key.
+func (x *index) forKey(key []byte, visit func(*watchSet)) {
+	if set := x.single[string(key)]; set != nil {
+		visit(set)
 	}
+	x.ranges.containing(key, visit)
 }
 
 // compareSpans orders spans of more than one key by their start, then by their end.
@@ -135,22 +130,6 @@ func (n *rangeNode) update() *rangeNode {
 	return n
 }
 
-// insert returns the tree with m added. The tree must not contain m's span.
-func (n *rangeNode) insert(m *rangeNode) *rangeNode {
-	switch {
-	case n == nil:
-		return m.update()
-	case m.priority > n.priority:
-		m.left, m.right = n.split(m.span)
-		return m.update()
-	case compareSpans(m.span, n.span) < 0:
-		n.left = n.left.insert(m)
-	default:
-		n.right = n.right.insert(m)
-	}
-	return n.update()
-}
-
 // split divides the tree into the nodes that sort before s and those after it.
 func (n *rangeNode) split(s keyrange.Span) (before, after *rangeNode) {
 	switch {
@@ -197,17 +176,17 @@ func (n *rangeNode) join(m *rangeNode) *rangeNode {
 	}
 }
 
-// containing yields the watchSet of each span that contains key. It stops and returns
-// false as soon as yield returns false.
-func (n *rangeNode) containing(key []byte, yield func(*watchSet) bool) bool {
+// containing calls visit with the watchSet of each span that contains key.
+func (n *rangeNode) containing(key []byte, visit func(*watchSet)) {
 	if n == nil || n.maxEnd != nil && bytes.Compare(key, n.maxEnd) >= 0 {
-		return true
+		return
 	}
-	if !n.left.containing(key, yield) {
-		return false
-	}
+	n.left.containing(key, visit)
 	if bytes.Compare(key, n.span.From) < 0 {
-		return true // all spans to the right start later still
+		return // all spans to the right start later still
 	}
-	return (!n.span.Contains(key) || yield(&n.set)) && n.right.containing(key, yield)
+	if n.span.Contains(key) {
+		visit(&n.set)
+	}
+	n.right.containing(key, visit)
 }

@@ -1,7 +1,6 @@
 package watch
 
 import (
-	"iter"
 	"slices"
 	"sort"
 	"sync/atomic"
@@ -113,19 +112,6 @@ func (t *tail) add(c *commit, limit int) {
 // revision rev or later.
 func (t *tail) indexOf(rev int64) int {
 	return sort.Search(len(t.commits), func(i int) bool { return t.commits[i].last() >= rev })
-}
-
-// eventsAt yields the events of one revision.
-func (t *tail) eventsAt(rev int64) iter.Seq[*event] {
-	return func(yield func(*event) bool) {
-		i := t.indexOf(rev)
-		if i == len(t.commits) {
-			return
-		}
-		events := t.commits[i].events
-		for j := t.commits[i].from(rev); j < len(events) && events[j].Main == rev && yield(&events[j]); j++ {
-		}
-	}
 }
 
 // since returns the buffered changes from revision rev on, one element per Apply call,

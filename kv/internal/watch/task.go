@@ -95,13 +95,14 @@ func (h *Hub) task(w *watcher) (task, bool) {
 }
 
 // dueTask collects from memory the events of the revisions that w has yet to receive
-// (w.due), as many as fit into one batch.
+// (w.due), as many as fit into one batch. The tail must still hold all these revisions.
 func (h *Hub) dueTask(w *watcher) task {
 	t := task{events: w.group.scratch[:0]}
 	bytes := 0
 	for _, rev := range w.due {
-		for e := range h.tail.eventsAt(rev) {
-			if w.wants(e.Key, e.Deleted()) {
+		c := h.tail.commits[h.tail.indexOf(rev)]
+		for i := c.from(rev); i < len(c.events) && c.events[i].Main == rev; i++ {
+			if e := &c.events[i]; w.wants(e.Key, e.Deleted()) {
 				t.events = append(t.events, e)
 				bytes += e.size()
 			}
