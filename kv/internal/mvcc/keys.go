@@ -61,6 +61,24 @@ func AppendSuffix(dst []byte, r Revision) []byte {
 // VersionBounds returns the Pebble key bounds of all versions.
 func VersionBounds() (lower, upper []byte) { return []byte{keySpace}, []byte{keySpace + 1} }
 
+// IndexBounds returns the Pebble key bounds of the index.
+func IndexBounds() (lower, upper []byte) { return []byte{indexSpace}, []byte{indexSpace + 1} }
+
+// IndexStateKey returns the key of the record that says whether the index can be used.
+func IndexStateKey() []byte { return append([]byte{localSpace}, "index"...) }
+
+// ToIndexKey changes the Pebble key of a version to that of its index entry, in place.
+func ToIndexKey(key []byte) []byte {
+	key[0] = indexSpace
+	return key
+}
+
+// ToVersionKey changes the Pebble key of an index entry to that of its version, in place.
+func ToVersionKey(key []byte) []byte {
+	key[0] = keySpace
+	return key
+}
+
 // appendBounds appends the Pebble key bounds of the versions of s in a keyspace. An escaped user
 // key sorts before all its versions, and after those of lower keys. s must not be a single key.
 func appendBounds(lower, upper []byte, space byte, s keyrange.Span) ([]byte, []byte) {

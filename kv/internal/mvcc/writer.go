@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -41,6 +42,12 @@ func (w *Writer) Write(b *pebble.Batch, changes []Change) error {
 		w.write(b, keySpace, &changes[i], changes[i].Value)
 	}
 	return err
+}
+
+// WriteIndexEntry adds the index entry of a version to a batch.
+func (w *Writer) WriteIndexEntry(b *pebble.Batch, c *Change) {
+	var length [binary.MaxVarintLen64]byte
+	w.write(b, indexSpace, c, binary.AppendUvarint(length[:0], uint64(c.ValueLen())))
 }
 
 // BatchBytes returns the approximate number of bytes that a change needs in a batch.
