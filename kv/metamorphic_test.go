@@ -303,7 +303,7 @@ func TestMetamorphic(t *testing.T) {
 func (w *world) checkHash() {
 	w.t.Helper()
 	other := New(smallOptions(vfs.NewMem()))
-	other.engine.Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return engine.ErrPurgeStopped }
+	other.engine.Purge.BeforeBatch = func(quit <-chan struct{}) error { <-quit; return context.Canceled }
 	must(w.t, other.opt.FS.MkdirAll("kv", 0o755))
 	_, err := other.Open("kv")
 	must(w.t, err)

@@ -32,7 +32,7 @@ func (w *world) store() *Store {
 			case <-w.purgeBatches:
 				return nil
 			case <-quit:
-				return engine.ErrPurgeStopped
+				return context.Canceled
 			}
 		}}
 	rnd := rand.New(rand.NewPCG(w.index, 0))
@@ -260,7 +260,7 @@ func TestPurgeContinuesAfterRestart(t *testing.T) {
 		}
 		close(stuck)
 		<-quit
-		return engine.ErrPurgeStopped
+		return context.Canceled
 	}}
 	d := &driver{TB: t, Store: s, index: 400}
 	d.do(&pb.CompactionRequest{Revision: 400})

@@ -26,8 +26,9 @@ import (
 type purger struct {
 	e           *Engine
 	database    *Database
-	wake        chan struct{} // has a value if there may be work
-	quit        chan struct{} // closed to stop the purger
+	wake        chan struct{}   // has a value if there may be work
+	ctx         context.Context // canceled to stop the purger
+	cancel      context.CancelFunc
 	done        chan struct{} // closed when it has stopped
 	lastApplied uint64        // applied index at the last pause
 
@@ -53,9 +54,10 @@ func defaultPurgeLimits() PurgeLimits {
 // startPurge starts the goroutine that deletes compacted history from d, which is about
 // to be used.
 func (e *Engine) startPurge(d *Database) {
+	ctx, cancel := context.WithCancel(context.Background())
 	d.purger = &purger{
-		e: e, database: d, purgedTo: -1,
-		wake: make(chan struct{}, 1), quit: make(chan struct{}), done: make(chan struct{}), progressed: make(chan struct{}),
+		e: e, database: d, purgedTo: -1, ctx: ctx, cancel: cancel,
+		wake: make(chan struct{}, 1), done: make(chan struct{}), progressed: make(chan struct{}),
 	}
 	d.purger.notify()
 	go d.purger.run()
@@ -75,19 +77,16 @@ func (p *purger) notify() {
 // stop stops the purger after its current batch, and waits for it. The database
 // must have no readers left.
 func (p *purger) stop() {
-	close(p.quit)
+	p.cancel()
 	<-p.done
 }
-
-// ErrPurgeStopped ends the work of a purger without stopping the engine.
-var ErrPurgeStopped = errors.New("stopped")
 
 func (p *purger) run() {
 	defer close(p.done)
 	builder := indexBuilder{p: p}
 	for {
 		select {
-		case <-p.quit:
+		case <-p.ctx.Done():
 			return
 		case <-p.wake:
 		}
@@ -95,7 +94,7 @@ func (p *purger) run() {
 		if err == nil && !worked {
 			worked, err = builder.step()
 		}
-		if errors.Is(err, ErrPurgeStopped) {
+		if errors.Is(err, context.Canceled) {
 			return
 		}
 		if err != nil {
@@ -145,8 +144,8 @@ func (p *purger) pause(worked time.Duration) error {
 
 func (p *purger) sleep(d time.Duration) error {
 	select {
-	case <-p.quit:
-		return ErrPurgeStopped
+	case <-p.ctx.Done():
+		return p.ctx.Err()
 	case <-time.After(d):
 		return nil
 	}

@@ -68,7 +68,7 @@ func (w *purgeWindow) read(from []byte) error {
 	var events []mvcc.Event
 	end := mvcc.AppendEventKey(nil, mvcc.Revision{Main: w.compacted + 1})
 	return mvcc.VisitEntries(w.p.database.DB, from, end, func(it *pebble.Iterator) (bool, error) {
-		if err := w.p.checkStopped(); err != nil {
+		if err := w.p.ctx.Err(); err != nil {
 			return false, err
 		}
 		if w.size >= w.p.e.Purge.Window {
@@ -97,15 +97,6 @@ func (w *purgeWindow) read(from []byte) error {
 		it.Next()
 		return true, nil
 	})
-}
-
-func (p *purger) checkStopped() error {
-	select {
-	case <-p.quit:
-		return ErrPurgeStopped
-	default:
-		return nil
-	}
 }
 
 func (w *purgeWindow) addEvent(e mvcc.Event) {
@@ -227,12 +218,12 @@ func (w *purgeWindow) flush() error {
 		return nil
 	}
 	if step := w.p.e.Purge.BeforeBatch; step != nil {
-		if err := step(w.p.quit); err != nil {
+		if err := step(w.p.ctx.Done()); err != nil {
 			return err
 		}
 	}
 	if err := w.p.e.Failure(); err != nil {
-		return ErrPurgeStopped
+		return err
 	}
 	if err := w.p.database.apply(w.batch); err != nil {
 		return fmt.Errorf("write: %w", err)
