@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
@@ -74,10 +75,7 @@ func (s *Store) Leases() []Lease {
 }
 
 func (l *leases) list() []Lease {
-	list := make([]Lease, 0, len(l.byID))
-	for _, lease := range l.byID {
-		list = append(list, lease)
-	}
+	list := slices.AppendSeq(make([]Lease, 0, len(l.byID)), maps.Values(l.byID))
 	slices.SortFunc(list, func(a, b Lease) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }

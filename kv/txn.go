@@ -173,7 +173,7 @@ func (a *applier) runTxn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 func (a *applier) checkOperations(ops []*pb.RequestOp) error {
 	for _, op := range ops {
 		if r := op.GetRequestRange(); r != nil {
-			if err := a.CheckRevision(r); err != nil {
+			if err := a.CheckRevision(r.GetRevision()); err != nil {
 				return err
 			}
 		}
@@ -291,7 +291,7 @@ func readTxn(ctx context.Context, v *query.View, b branch) (*pb.TxnResponse, err
 		if r == nil {
 			return fmt.Errorf("kv: %T in a read-only transaction", op.GetRequest())
 		}
-		if err := v.CheckRevision(r); err != nil {
+		if err := v.CheckRevision(r.GetRevision()); err != nil {
 			return err
 		}
 		return runRange(ctx, v, r, resp)

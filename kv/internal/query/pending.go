@@ -195,18 +195,11 @@ func (s *sortedIndexes) sort(compare func(a, b int32) int) {
 	s.sorted = len(s.indexes)
 }
 
-// truncate removes all indexes >= n.
+// truncate removes all indexes >= n. Indexes are added in ascending order, so it removes a sorted
+// one only together with all unsorted ones.
 func (s *sortedIndexes) truncate(n int32) {
-	at, sorted := s.indexes[:0], 0
-	for place, i := range s.indexes {
-		if i >= n {
-			continue
-		}
-		if at = append(at, i); place < s.sorted {
-			sorted++
-		}
-	}
-	s.indexes, s.sorted = at, sorted
+	s.indexes = slices.DeleteFunc(s.indexes, func(i int32) bool { return i >= n })
+	s.sorted = min(s.sorted, len(s.indexes))
 }
 
 func (s *sortedIndexes) reset() { s.indexes, s.sorted = s.indexes[:0], 0 }

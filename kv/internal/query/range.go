@@ -22,8 +22,8 @@ var ErrTooLarge = status.Error(codes.ResourceExhausted, "muster: the requested k
 // CheckRevision validates the revision of a range inside a transaction, before any
 // operation is executed. As in etcd, a negative revision is treated as a past revision
 // here, although outside a transaction it means the current revision.
-func (v *View) CheckRevision(r *pb.RangeRequest) error {
-	switch rev := r.GetRevision(); {
+func (v *View) CheckRevision(rev int64) error {
+	switch {
 	case rev == 0:
 		return nil
 	case rev > v.Rev:
@@ -40,13 +40,7 @@ func (v *View) ReadRevision(rev int64) (int64, error) {
 	if rev <= 0 {
 		rev = v.Rev
 	}
-	switch {
-	case rev > v.Rev:
-		return 0, rpctypes.ErrGRPCFutureRev
-	case rev < v.Compacted:
-		return 0, rpctypes.ErrGRPCCompacted
-	}
-	return rev, nil
+	return rev, v.CheckRevision(rev)
 }
 
 // Range executes a range request like etcd 3.7, including these details:
