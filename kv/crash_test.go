@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -80,7 +81,7 @@ type crashState struct {
 // close. After each, the store must have the state after one of the Apply calls, no
 // older than what Durable has reported, and must be able to continue.
 func TestPowerLoss(t *testing.T) {
-	for seed := range uint64(2) {
+	for seed := range uint64(depth.Pick(1, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			log := newScript(t, seed, 120)

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/metrics"
@@ -37,6 +38,7 @@ const patience = 30 * time.Second
 
 func TestMain(m *testing.M) {
 	peerTimeout = patience
+	ramdisk.Use()
 	goleak.VerifyTestMain(m)
 }
 

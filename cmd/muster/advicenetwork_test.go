@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -157,7 +158,7 @@ func TestAdviceInEachPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.found(three)
-		for subset := 1; subset < 1<<len(links); subset++ {
+		for subset := 1; subset < 1<<len(links); subset += depth.Pick(5, 1) {
 			open := map[[2]string]bool{}
 			for i, l := range links {
 				if open[l] = subset>>i&1 == 0; !open[l] {

@@ -24,10 +24,14 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/server"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	goleak.VerifyTestMain(m)
+}
 
 // runMuster carries out one command line in this process.
 func runMuster(env []string, args ...string) (code exit.Code, stdout, stderr string) {
@@ -345,6 +349,7 @@ func TestFailedWritesAreToldApart(t *testing.T) {
 
 // TestEndpointsAsWritten: those of etcdctl are URLs.
 func TestEndpointsAsWritten(t *testing.T) {
+	t.Parallel() // it waits for two timeouts
 	for args, says := range map[string]string{
 		"get k --endpoint http://localhost:1/v3":  `endpoint "http://localhost:1/v3" has a path; want host:port alone`,
 		"get k --endpoint http://me:pw@127.0.0.1": "has a user name",

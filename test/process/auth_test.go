@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // dialAs returns an etcd client that logs in as user, with the user's name as the password.
@@ -65,7 +67,7 @@ func TestUsersOverRestarts(t *testing.T) {
 	put("at first")
 	time.Sleep(2 * ttl)
 	put("after the token has ended")
-	for range 3 {
+	for range depth.Pick(1, 3) {
 		lead := leader(t, ms)
 		lead.Kill()
 		put("after the leader was killed")

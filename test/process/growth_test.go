@@ -11,6 +11,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // electionTimeout is the program's default.
@@ -172,7 +174,7 @@ func TestGrowAndKillUnderLoad(t *testing.T) {
 			voters(t, n1, i)
 		}
 	}
-	for round := range 3 {
+	for round := range depth.Pick(1, 3) {
 		lead := leader(t, ms)
 		lead.Kill()
 		took := l.resumes(time.Now())

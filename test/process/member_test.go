@@ -4,14 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -40,17 +38,7 @@ const attempt = 20 * time.Second
 // longTimeout is a flag for client commands, whose default is too short for a busy machine.
 const longTimeout = "--timeout=1m"
 
-// TestMain raises the default parallelism above the number of cores, because the tests
-// mostly wait.
-func TestMain(m *testing.M) {
-	flag.Parse()
-	chosen := false
-	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "test.parallel" })
-	if !chosen {
-		_ = flag.Set("test.parallel", fmt.Sprint(2*runtime.GOMAXPROCS(0))) // it is a number
-	}
-	os.Exit(testproc.RunTests(m))
-}
+func TestMain(m *testing.M) { os.Exit(testproc.RunTests(m)) }
 
 // member is one process and what it needs to be started again.
 type member struct {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -38,7 +39,8 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 	}
 	five := []string{"policy", "set", "target-voters=5"}
 	changes := [][]string{{"policy", "set", "target-voters=3"}, five, {"remove", "n5", "--below-floor"}, nil}
-	for round, end := 0, time.Now().Add(20*time.Second); time.Now().Before(end) || round < len(changes); round++ {
+	end := time.Now().Add(depth.Pick(0, 20*time.Second))
+	for round := 0; time.Now().Before(end) || round < len(changes); round++ {
 		stopCommand := change(t, ms[round%3], changes[round%len(changes)])
 		time.Sleep(time.Duration(rand.IntN(60)) * time.Millisecond) // any moment of it
 		killAll(ms, round%2 == 0)

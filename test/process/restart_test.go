@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // One member grows to three and to five while clients work. Each of the five is
@@ -107,8 +108,9 @@ func TestStopAllStartAll(t *testing.T) {
 		m.start()
 	}
 	id, kept := ready(t, ms...), 0
+	orders := [][]int{{0, 1, 2}, {2, 1, 0}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}}
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
+		for _, order := range orders[:depth.Pick(2, len(orders))] {
 			put(t, dial(t, ms...), fmt.Sprint("a", kept), fmt.Sprint("value of a", kept))
 			kept++
 			for _, m := range ms {

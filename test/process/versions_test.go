@@ -53,6 +53,7 @@ func otherBuild(t *testing.T, name, file, old, new string) string {
 // refused. Both sides name the versions of both, and the cluster goes on without
 // it. Restarted as the right release, the member takes part again.
 func TestMixedVersions(t *testing.T) {
+	t.Parallel()
 	const later = wire.MaxProtocol + 1
 	source := "const MinProtocol, MaxProtocol = %d, %d"
 	next := otherBuild(t, "next", "internal/network/wire/protocol.go", fmt.Sprintf(source, wire.MinProtocol, wire.MaxProtocol), fmt.Sprintf(source, later, later))

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // wipe empties the disk of a member that is down.
@@ -52,7 +53,7 @@ func full(t *testing.T, c *clientv3.Client, prefix string, n int) {
 func unavailable(t *testing.T, ms ...*member) {
 	t.Helper()
 	c := dial(t, ms...)
-	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
+	for end := time.Now().Add(depth.Pick[time.Duration](3, 5) * electionTimeout); time.Now().Before(end); {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		r, err := c.Get(ctx, "a0")
 		cancel()

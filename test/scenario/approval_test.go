@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
 // A node without approval stays out through restarts, lost disks and changes of the leader,
 // also if it has a member's name. Members that lose their disks still rejoin.
 func TestUnapprovedNodesStayOut(t *testing.T) {
-	for seed := range uint64(3) {
+	for seed := range uint64(depth.Share(3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				ctx, random := t.Context(), rand.New(rand.NewPCG(seed, 0))
@@ -26,7 +27,7 @@ func TestUnapprovedNodesStayOut(t *testing.T) {
 				}})
 				members := c.Founders()
 				c.Start("x1", "x2")
-				for range 6 {
+				for range depth.Pick(3, 6) {
 					switch name := members[random.IntN(3)]; random.IntN(3) {
 					case 0:
 						c.Restart(members...)

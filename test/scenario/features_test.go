@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -81,7 +82,7 @@ func TestRequiredFeature(t *testing.T) {
 // If Require succeeds, no node without the feature takes part, whenever it tries to join or
 // a member goes back to the earlier program.
 func TestRequireDuringChanges(t *testing.T) {
-	for seed := range uint64(12) {
+	for seed := range uint64(depth.Pick(4, 12)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				random, old := rand.New(rand.NewPCG(seed, 0)), map[string]bool{}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -77,10 +78,7 @@ func (l *load) stop() (acked []string, failed map[string]error) {
 func checkNotApplied(t *testing.T, c *mustertest.Cluster, failed map[string]error) {
 	t.Helper()
 	for _, name := range c.Running() {
-		counts := map[string]int{}
-		for _, x := range c.Member(name).Journal().Commands() {
-			counts[x.Command]++
-		}
+		counts := countApplied(c.Member(name))
 		for command, err := range failed {
 			if n := counts[command]; n > 1 || n == 1 && checkOutcome(t, err) {
 				t.Errorf("%s applied %q %d times, and its client was told: %v", name, command, n, err)
@@ -93,7 +91,7 @@ func checkNotApplied(t *testing.T, c *mustertest.Cluster, failed map[string]erro
 // network: acknowledged commands were applied once, those reported as not
 // applied were not, and every other error says that the outcome is unknown.
 func TestOutcomes(t *testing.T) {
-	for seed := range 3 {
+	for seed := range depth.Share(3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) { outcomes(t, seed) })
 		})

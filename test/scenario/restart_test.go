@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -248,7 +249,7 @@ func TestMachineFails(t *testing.T) {
 // TestCloseAnywhere closes and starts members at random moments. Nothing may
 // hang, and no data may be lost.
 func TestCloseAnywhere(t *testing.T) {
-	for seed := range 2 {
+	for seed := range depth.Pick(1, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) {
 				ctx := t.Context()

@@ -22,10 +22,14 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/mustertest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	goleak.VerifyTestMain(m)
+}
 
 // inVirtualTime runs a scenario in virtual time.
 func inVirtualTime(t *testing.T, tell func(t *testing.T)) {
@@ -77,9 +81,9 @@ func proposeMany(t *testing.T, m *mustertest.Member, label string, n, size int) 
 func checkAppliedOnce(t *testing.T, c *mustertest.Cluster, commands ...string) {
 	t.Helper()
 	for _, name := range c.Running() {
-		j := c.Member(name).Journal()
+		counts := countApplied(c.Member(name))
 		for _, x := range commands {
-			if n := j.Count(x); n != 1 {
+			if n := counts[x]; n != 1 {
 				t.Errorf("%s applied %q %d times, want once", name, x, n)
 			}
 		}
@@ -225,4 +229,13 @@ func waitStopped(t *testing.T, m *mustertest.Member) {
 	case <-time.After(time.Minute):
 		t.Fatalf("%s has not stopped: %+v", m.Name, m.Status())
 	}
+}
+
+// countApplied returns how often the member has applied each command.
+func countApplied(m *mustertest.Member) map[string]int {
+	counts := map[string]int{}
+	for _, x := range m.Journal().Commands() {
+		counts[x.Command]++
+	}
+	return counts
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func (f *Formation) asksAt() []string {
@@ -86,7 +87,7 @@ func TestNumberOfAddressesIsLimited(t *testing.T) {
 // results from discovery, which contain themselves, some of the others, or
 // addresses where no node is.
 func TestDiscoveryLeadsToACluster(t *testing.T) {
-	for seed := range uint64(100) {
+	for seed := range uint64(depth.Share(100)) {
 		c := emptyChaos(seed, 0)
 		c.faults = false
 		hosts := []string{"a", "b", "c", "d", "e"}

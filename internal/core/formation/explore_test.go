@@ -13,7 +13,7 @@ import (
 var deep = flag.Bool("explore", false, "explore tens of millions of states; takes some minutes")
 
 // quickLimit bounds the number of states in each scope of a quick test.
-const quickLimit = 1 << 15
+const quickLimit = 1 << 13
 
 // TestExplore explores everything that can happen to a few nodes and checks the
 // rules in each state. From some states it lets the nodes continue without

@@ -389,7 +389,7 @@ func TestNoFaultsNoDelay(t *testing.T) {
 // TestAnyStartOrder: nodes may start in any order with any delay
 // between them.
 func TestAnyStartOrder(t *testing.T) {
-	for seed := range uint64(40) {
+	for seed := range uint64(depth.Share(40)) {
 		c := newChaos(seed, 0)
 		c.faults = false
 		for _, i := range c.r.Perm(len(c.nodes)) {

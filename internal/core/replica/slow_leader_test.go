@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // busy has a client write at each tick, for so many ticks, and counts the changes
@@ -25,7 +26,7 @@ func (w *world) busy(client *node, ticks int) (changes int) {
 // TestSlowLeader: a leader whose disk is slower than the others', though it has not
 // stalled, hands leadership over once. Nobody hands it back.
 func TestSlowLeader(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(depth.Share(10)) {
 		w := newWorld(t, seed, 3, 3)
 		slow := w.elect(1)
 		slow.slow = 5
@@ -102,7 +103,7 @@ func TestSlowLeaderInItsZone(t *testing.T) {
 // writes takes longer than the election timeout.
 func TestElectionWithSlowDisks(t *testing.T) {
 	for _, slow := range []int{4, 8, 20, 50} {
-		for seed := range uint64(10) {
+		for seed := range uint64(depth.Share(10)) {
 			w := newWorld(t, seed, 3, 3)
 			l := w.elect(1)
 			for _, id := range w.ids {

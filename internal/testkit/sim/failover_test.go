@@ -9,14 +9,15 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
-// eachCluster runs a test on clusters of three and of five voters, with several seeds. The
-// test begins at a random time between two heartbeats.
-func eachCluster(t *testing.T, seeds uint64, test func(s *scene, leader *node)) {
+// eachCluster runs a test on clusters of three and of five voters, with a share of the seeds.
+// The test begins at a random time between two heartbeats.
+func eachCluster(t *testing.T, seeds int, test func(s *scene, leader *node)) {
 	for _, voters := range []int{3, 5} {
-		for seed := range seeds {
+		for seed := range uint64(depth.Share(seeds)) {
 			t.Run(fmt.Sprintf("%d voters, seed %d", voters, seed), func(t *testing.T) {
 				s := newScene(t, seed, voters).formed()
 				s.pass(3*second + s.jitter(heartbeatTime)) // all links are connected by then
@@ -172,7 +173,7 @@ func TestFalseEvidenceDeposesNoLeader(t *testing.T) {
 // replaced; with the longer times of the simulator it does, and the grace covers that.
 func TestLeaseOfALeaderThatSeemsCrashed(t *testing.T) {
 	const id, ttl = 7, 2
-	for seed := range uint64(8) {
+	for seed := range uint64(depth.Share(8)) {
 		t.Run("", func(t *testing.T) {
 			s := newScene(t, seed, 3)
 			s.plan.keyspace, s.plan.defaultGrace = true, seed%4 != 0

@@ -126,7 +126,7 @@ func TestPromoteLaggingLearner(t *testing.T) {
 // TestJointBothQuorumsPartitioned: a joint configuration decides nothing while neither side of
 // a partition has both majorities. It is left when the partition ends.
 func TestJointBothQuorumsPartitioned(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range uint64(depth.Pick(4, 8)) {
 		t.Run("", func(t *testing.T) {
 			s := newScene(t, seed, 3).formed()
 			a, b := s.join(), s.join()
@@ -231,7 +231,7 @@ func TestFsyncErrorOnVote(t *testing.T) {
 // TestStaleReadFromPausedLeader: a leader is paused, and its successor commits a write. The
 // old leader must not serve a stale read when it resumes.
 func TestStaleReadFromPausedLeader(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(depth.Pick(4, 10)) {
 		t.Run("", func(t *testing.T) {
 			s := newScene(t, seed, 3).formed()
 			old := s.leader()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"testing"
 
@@ -16,6 +17,12 @@ var (
 	seeds = flag.Int("sim.seeds", depth.Pick(10, 200), "how many seeds TestSeeds runs")
 	first = flag.Uint64("sim.first", 1, "the first of them")
 )
+
+// TestMain makes garbage collection rare: a simulation allocates much and keeps little.
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800)
+	m.Run()
+}
 
 // TestSeeds runs a few worlds; `make sim` runs many. Replay a failing one with
 // the command that it prints.

@@ -4,13 +4,14 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
 // TestLeaderWhoseDiskStalls: a leader whose disk neither writes nor fails is replaced
 // about as fast as one that died, and can lead again once its disk works.
 func TestLeaderWhoseDiskStalls(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(depth.Pick(4, 10)) {
 		t.Run("", func(t *testing.T) {
 			s := newScene(t, seed, 3).formed()
 			old := s.leader()

@@ -2,19 +2,32 @@ package testproc
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/race"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 )
 
 // programs is the directory of the built muster. It is set while RunTests runs.
 var programs string
 
 // RunTests runs the tests of a package that uses Muster and returns the exit
-// code. TestMain calls it.
+// code. TestMain calls it. Unless -parallel is given, more tests run at once than
+// there are cores, because they mostly wait.
 func RunTests(m *testing.M) int {
+	perCore := depth.Pick(4, 2) // a real disk keeps up with fewer
+	if race.Enabled {
+		perCore = 2
+	}
+	_ = flag.Set("test.parallel", fmt.Sprint(perCore*runtime.GOMAXPROCS(0))) // m.Run parses the command line afterwards
+	ramdisk.Use()
 	dir, err := os.MkdirTemp("", "testproc")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -31,7 +32,7 @@ var cases = []struct {
 }
 
 // killTime is for how long members are killed.
-const killTime = 10 * time.Second
+var killTime = depth.Pick(4*time.Second, 10*time.Second)
 
 func TestClients(t *testing.T) {
 	for _, kind := range system.Kinds() {

@@ -7,12 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
 var (
-	seeds   = flag.Int("seeds", 30, "how many programs are played in each area")
+	seeds   = flag.Int("seeds", depth.Pick(4, 30), "how many programs are played in each area")
 	first   = flag.Uint64("first", 1, "seed of the first program")
 	against = flag.String("against", "muster", "what is held to etcd: muster or etcd")
 )

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 )
 
 // waiting is the default for -parallel. It ignores the number of processors, because the
@@ -12,6 +14,7 @@ import (
 const waiting = 8
 
 func TestMain(m *testing.M) {
+	ramdisk.Use()
 	flag.Parse()
 	chosen := false
 	flag.Visit(func(f *flag.Flag) { chosen = chosen || f.Name == "test.parallel" })

@@ -11,11 +11,12 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
 var (
-	seeds      = flag.Uint64("seeds", 3, "number of seeds for generated transactions")
+	seeds      = flag.Uint64("seeds", depth.Pick[uint64](1, 3), "number of seeds for generated transactions")
 	leaseCount = flag.Int("leases", 0, "number of leases in TestLargeNumberOfLeases; 0 skips it")
 )
 

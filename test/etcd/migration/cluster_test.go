@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
@@ -30,6 +31,7 @@ const login = "--user=root:secret"
 // TestMain raises the default parallelism, because the tests mostly wait for elections.
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", fmt.Sprint(2*runtime.GOMAXPROCS(0))) // m.Run parses the command line afterwards
+	ramdisk.Use()
 	m.Run()
 }
 

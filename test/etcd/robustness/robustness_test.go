@@ -16,19 +16,21 @@ import (
 	"go.etcd.io/etcd/tests/v3/robustness/validate"
 	"go.uber.org/zap"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
 const (
-	clients     = 6
-	trafficTime = 12 * time.Second
-	callTime    = 2 * time.Second // a call without an answer is one of unknown outcome
-	validTime   = 2 * time.Minute
+	clients   = 6
+	callTime  = 2 * time.Second // a call without an answer is one of unknown outcome
+	validTime = 2 * time.Minute
 	// tries are etcd's. It is there to show that such a history can pass; but when
 	// its members are killed, 3.7.3 now and then tells of progress before the events.
 	tries     = 3
 	keyPrefix = "key/"
 )
+
+var trafficTime = depth.Pick(5*time.Second, 12*time.Second)
 
 func TestRobustness(t *testing.T) {
 	for _, kind := range system.Kinds() {

@@ -6,19 +6,19 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"syscall"
 
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
-// Root returns the repository's root directory.
+// Root returns the repository's root directory. The calling test must be in a directory
+// directly below test/etcd.
 func Root() string {
-	_, file, _, ok := runtime.Caller(0)
-	if !ok {
-		panic("system: no caller information: built with -trimpath?")
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		panic(err)
 	}
-	return filepath.Join(filepath.Dir(file), "../../../..")
+	return root
 }
 
 // Build compiles the main package pkg to bin/compat-<name> in the repository, and returns

@@ -1,0 +1,5 @@
+//go:build !linux
+
+package ramdisk
+
+func usable(string) bool { return false }
