@@ -40,7 +40,7 @@ nfpms:
   - formats: [deb, rpm]
     file_name_template: "{{ .ConventionalFileName }}"
     homepage: https://github.com/musterhq/muster
-    maintainer: The muster authors <musterhq@users.noreply.github.com>
+    maintainer: "{{ .Env.MAINTAINER }}"
     license: Apache-2.0
     section: database
     priority: optional
