@@ -3,7 +3,6 @@
 version: "2"
 
 run:
-  timeout: 20m
   build-tags: [deploy]
 
 linters:

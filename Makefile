@@ -1,5 +1,8 @@
 # `make help` lists the targets. `make check` needs only Go. `make check-deploy` also
-# needs root and the programs of .ci/install. .ci/run calls both.
+# needs root and the programs of .ci/install. .ci/run runs the parts of both.
+#
+# Each check is quick by default, and runs at full depth with TEST_DEEP=1. The tests read
+# that variable too (see internal/testkit/depth).
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -8,14 +11,18 @@ SHELL := /bin/bash
 export PATH := $(CURDIR)/bin/tools/bin:$(PATH)
 
 GO ?= go
+# $(call depth,QUICK,FULL) selects a value by TEST_DEEP.
+depth = $(if $(TEST_DEEP),$(2),$(1))
 # Inputs for each target. A count and no time: when its time is up, Go 1.26 may
 # call that a failure (go.dev/issue/75804).
-FUZZTIME ?= 20000x
-SEEDS ?= 10000
+FUZZTIME ?= $(call depth,2000x,20000x)
+SEEDS ?= $(call depth,500,10000)
+# The path of the linter. The default is built from source.
+LINTER ?= bin/golangci-lint
 # Flags for the benchmarks, such as BENCH='-rounds 5 -data-dir /mnt/nvme'.
 BENCH ?=
-# Flags for the tests of Kubernetes; KUBERNETES=-short leaves out its watch cache.
-KUBERNETES ?=
+# Flags for the tests of Kubernetes; -short leaves out its watch cache.
+KUBERNETES ?= $(call depth,-short,)
 # Flags for the test of kube-apiserver, such as APISERVER='-objects 10000 -etcd /usr/bin/etcd'.
 APISERVER ?=
 # Flags for the drill, such as DRILL='-for 10m -seed 2'.
@@ -35,19 +42,24 @@ demo: ## run a cluster of three in this terminal
 
 .PHONY: test
 test: ## run all tests
-	$(GO) test ./...
+	$(GO) test $(call depth,,-timeout 30m) ./...
 
 # Packages in which the race detector finds nothing: their code has no goroutines,
 # or they only start other programs. TestExplore has goroutines of its own.
 NO_RACES := internal/core/|internal/testkit/sim$$|test/
-# Words in the names of the tests of processes that do many things at once.
-AT_ONCE := Load|Linearizable|Outlive|Restarts|Snapshot|Disk
+# The quick run skips the tests that repeat one story with many faults or reasons,
+RACE_SKIP := $(call depth,Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Metamorphic,)
+# and runs only the scenarios and the tests of processes that do many things at once.
+RACE_SCENARIOS := $(call depth,Outcomes|Close|Growth|Lead|Transfer|Restarts|Compacted|NotSent|PeerTLS|Overloaded|Ask,.)
+RACE_PROCESSES := $(call depth,Load|Linearizable|Outlive,Load|Linearizable|Outlive|Restarts|Snapshot|Disk)
+RACE_TEST := CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 30m
 
 .PHONY: race
 race: ## run the tests under the race detector, where it can find something
-	$(GO) test -race -vet=off -timeout 30m ./test/scenario $$($(GO) list ./... | grep -vE '$(NO_RACES)')
-	$(GO) test -race -vet=off -timeout 30m ./test/process -run '$(AT_ONCE)'
-	$(GO) test -race -vet=off ./internal/core/formation -run 'TestExplore$$'
+	$(RACE_TEST) -skip '$(RACE_SKIP)' $$($(GO) list ./... | grep -vE '$(NO_RACES)')
+	$(RACE_TEST) ./test/scenario -run '$(RACE_SCENARIOS)'
+	$(RACE_TEST) ./test/process -run '$(RACE_PROCESSES)'
+	$(RACE_TEST) ./internal/core/formation -run 'TestExplore$$'
 
 # Kubernetes' libraries are built with -trimpath wherever they are needed, so that
 # they are built once (see test/etcd/kubernetes).
@@ -59,22 +71,29 @@ vet: ## go vet, here and in the other modules
 	cd test/etcd && $(GO) vet ./...
 	cd test/etcd/kubernetes && GOFLAGS=-trimpath $(GO) vet ./...
 
+LINT := $(abspath $(LINTER)) run
+
+# The module of Kubernetes' tests is linted only at full depth: it has two files, but the
+# linter analyzes all that they import.
 .PHONY: lint
-lint: bin/golangci-lint ## run the linters of .golangci.yml, here and in the other modules
-	bin/golangci-lint run ./...
-	cd tools/release && ../../bin/golangci-lint run --config ../../.golangci.yml ./...
-	cd bench && ../bin/golangci-lint run --config ../.golangci.yml ./...
-	cd test/etcd && ../../bin/golangci-lint run --config ../../.golangci.yml ./...
-	cd test/etcd/kubernetes && GOFLAGS=-trimpath ../../../bin/golangci-lint run --config ../../../.golangci.yml ./...
+lint: $(LINTER) ## run the linters of .golangci.yml, here and in the other modules
+	$(LINT) ./...
+	cd tools/release && $(LINT) --config ../../.golangci.yml ./...
+	cd bench && $(LINT) --config ../.golangci.yml ./...
+	cd test/etcd && $(LINT) --config ../../.golangci.yml ./...
+ifdef TEST_DEEP
+	cd test/etcd/kubernetes && GOFLAGS=-trimpath $(LINT) --config ../../../.golangci.yml ./...
+endif
 
 # The linter is pinned in a module of its own, so that its dependencies stay
 # out of ours. Building it takes some three minutes on two cores, once.
+# .ci/install installs the same version.
 bin/golangci-lint: tools/go.mod tools/go.sum
 	cd tools && $(GO) build -o ../bin/golangci-lint github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 .PHONY: crash
-crash: ## log, identity and snapshots on the crash disk, counted: images, faults, bit flips (a part of `make test`)
-	@$(GO) test -count=1 -v -run 'Crash|EveryOperationFailsOnce|BitFlips' ./internal/storage/raftlog ./internal/storage/datadir ./internal/storage/snapshot | awk -f test/crash.awk
+crash: ## log, identity and snapshots on the crash disk, counted: images, faults, bit flips (at full depth)
+	@TEST_DEEP=1 $(GO) test -count=1 -v -run 'Crash|EveryOperationFailsOnce|BitFlips' ./internal/storage/raftlog ./internal/storage/datadir ./internal/storage/snapshot | awk -f test/crash.awk
 
 .PHONY: mutants
 mutants: ## plant each bug of test/mutants and see every test that is to find it find it
@@ -85,7 +104,7 @@ mutants-fast: ## a dozen of the mutants, each until the first test has found it
 	$(GO) run ./test/mutants -fast
 
 .PHONY: sim
-sim: ## SEEDS (10000) simulated clusters through faults, on all cores
+sim: ## SEEDS (500; deep: 10000) simulated clusters through faults, on all cores
 	nice $(GO) run ./cmd/mustersim -seeds $(SEEDS)
 
 .PHONY: soak
@@ -95,11 +114,16 @@ soak: ## simulated clusters for an hour, from a seed that nobody ran before
 # Each package is built once for all its targets, so this calls the test program
 # and not `go test -fuzz`. By default, making one interesting input shorter may
 # take a minute.
+#
+# With -fuzz, go test compiles all dependencies once more, to measure their coverage.
+# The quick run measures only that of muster's own packages.
+FUZZ_BUILD := $(call depth,-gcflags=github.com/musterhq/muster/...=-d=libfuzzer,-fuzz .)
+
 .PHONY: fuzz
-fuzz: ## fuzz every target with FUZZTIME inputs (20000x)
+fuzz: ## fuzz every target with FUZZTIME inputs (2000x; deep: 20000x)
 	@program=$$(mktemp); trap 'rm -f "$$program"' EXIT; \
-	for dir in $$(grep -rlE --include='*_test.go' '^func Fuzz' . | xargs -n 1 dirname | sort -u); do \
-		$(GO) test -c -fuzz . -ldflags=-w -o "$$program" "$$dir"; \
+	for dir in $$(grep -rlE --include='*_test.go' --exclude-dir={bin,dist,node_modules} '^func Fuzz' . | xargs -n 1 dirname | sort -u); do \
+		$(GO) test -c -vet=off $(FUZZ_BUILD) -ldflags=-w -o "$$program" "$$dir"; \
 		found=$$($(GO) env GOCACHE)/fuzz/$$($(GO) list "$$dir"); \
 		for target in $$(grep -ohE '^func Fuzz[A-Za-z0-9_]*' "$$dir"/*_test.go | cut -c6-); do \
 			echo "fuzz $$dir $$target"; \
@@ -109,8 +133,9 @@ fuzz: ## fuzz every target with FUZZTIME inputs (20000x)
 	done
 
 .PHONY: explore
-explore: ## visit all states that a few forming nodes can come to, some 80 million (5 minutes of CPU time)
-	nice $(GO) test ./internal/core/formation -run 'TestExplore|TestReductions' -explore -v -count 1 -timeout 60m
+explore: ## visit all states that a few forming nodes can reach (deep: more nodes and faults)
+	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
+		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
 
 .PHONY: module
 module: ## use muster from a module of its own, as programs that import it do
@@ -151,27 +176,32 @@ compat-apiserver: ## a whole kube-apiserver on three members, some of them kille
 # Make before 4.0, such as that of macOS, doesn't know it.
 IN_ONE_PIECE := $(if $(filter output-sync,$(.FEATURES)),--output-sync=target)
 
-# `make crash` is a part of `make test`. `make lint` runs go vet, so the other
+# The tests of `make crash` are a part of `make test`. `make lint` runs go vet, so the other
 # targets leave it out.
 .PHONY: check
-check: ## everything that must hold: tests, race detector, mutants, etcd, lint, fuzz, simulator, explorer
+check: ## every kind of check: tests, race detector, mutants, etcd, lint, fuzz, simulator, explorer
 	$(MAKE) --no-print-directory build
 	$(MAKE) --no-print-directory $(IN_ONE_PIECE) -j 2 check-tests check-search
+
+.PHONY: check-deep
+check-deep: ## `make check` and `make compat-kubernetes` at full depth
+	$(MAKE) --no-print-directory check TEST_DEEP=1
+	$(MAKE) --no-print-directory compat-kubernetes TEST_DEEP=1
 
 .PHONY: check-tests
 check-tests: ## the part of `make check` that often waits, for processes and timeouts
 	$(MAKE) --no-print-directory test
 	$(MAKE) --no-print-directory race
-	$(MAKE) --no-print-directory module
 	$(MAKE) --no-print-directory mutants-fast
 	$(MAKE) --no-print-directory bench-test
-	$(MAKE) --no-print-directory lint
 	$(MAKE) --no-print-directory compat
 	$(MAKE) --no-print-directory fuzz
 
 # It gets the CPU time that the tests leave.
 .PHONY: check-search
 check-search: ## the part of `make check` that computes all the time, at low priority
+	nice $(MAKE) --no-print-directory lint
+	nice $(MAKE) --no-print-directory module
 	nice $(MAKE) --no-print-directory sim
 	nice $(MAKE) --no-print-directory explore
 
@@ -180,7 +210,7 @@ release: ## build all files of a release in dist/ (needs goreleaser, syft and he
 	tools/release/build
 
 .PHONY: publish
-publish: ## publish dist/ for the tag of this version (needs crane, helm and gh)
+publish: ## publish dist/ for the tag of this version (needs crane, helm, gh and MAINTAINER)
 	tools/release/publish
 
 # These tests run other programs, whose inputs Go's test cache does not see.

@@ -24,9 +24,7 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version: stable
-      - run: .ci/run # skips the tests that need root on Debian
-        env:
-          SEEDS: 10000
+      - run: make check-deep # skips the tests that need root
 
   release:
     needs: test
@@ -34,6 +32,8 @@ jobs:
       contents: write
       packages: write
     runs-on: ubuntu-latest
+    env:
+      MAINTAINER: ${{ vars.MAINTAINER }} # a variable of the repository: "Name <address>"
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5

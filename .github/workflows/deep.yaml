@@ -1,0 +1,36 @@
+# Runs each night what takes too long for .ci/run: the checks at full depth, all mutants,
+# and the build of all release targets.
+name: deep
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash -el {0} # a login shell has micromamba's programs in PATH
+
+jobs:
+  deep:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [check-deep, mutants, release]
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+      - if: matrix.target == 'release'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: release
+          create-args: -c conda-forge goreleaser=2.11.2 syft=1.44.0 kubernetes-helm=4.2.0
+      - run: make ${{ matrix.target }}
