@@ -137,6 +137,10 @@ explore: ## visit all states that a few forming nodes can reach (deep: more node
 	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
 		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
 
+.PHONY: advice
+advice: ## follow each piece of advice of `muster why` (the quick tests follow a quarter)
+	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./cmd/muster -run TestAdviceEndsTheWait
+
 .PHONY: module
 module: ## use muster from a module of its own, as programs that import it do
 	test/module/run
@@ -202,6 +206,7 @@ check-tests: ## the part of `make check` that often waits, for processes and tim
 check-search: ## the part of `make check` that computes all the time, at low priority
 	nice $(MAKE) --no-print-directory lint
 	nice $(MAKE) --no-print-directory module
+	nice $(MAKE) --no-print-directory advice
 	nice $(MAKE) --no-print-directory sim
 	nice $(MAKE) --no-print-directory explore
 

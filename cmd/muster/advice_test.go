@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/messages"
-	"github.com/musterhq/muster/internal/testkit/race"
 )
 
 // adviceCase is a situation in which muster gives advice, with the steps that the advice names.
@@ -38,8 +38,8 @@ func adviceCases() []adviceCase {
 // be gone, and all nodes must serve the data that the cluster had.
 func TestAdviceEndsTheWait(t *testing.T) {
 	for i, c := range adviceCases() {
-		if race.Enabled && i%4 != 0 {
-			continue // all cases together take five minutes with the race detector
+		if depth.Reduced() && i%4 != 0 {
+			continue // `make advice` runs all cases
 		}
 		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
 			t.Run(strings.Fields(c.keys)[0]+"/"+words, func(t *testing.T) {

@@ -42,8 +42,8 @@
 // The transcripts in testdata show how nodes behave in typical cases. TestModel
 // runs random networks with faults. The explorer runs this code through every
 // state that a few nodes can reach when messages are lost and repeated, nodes
-// crash and disks are wiped: `make explore` runs all of it, and each test run a
-// small part.
+// crash and disks are wiped: `make explore TEST_DEEP=1` runs all of it, and each
+// test run a small part.
 //
 // # Use
 //

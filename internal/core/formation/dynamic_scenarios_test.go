@@ -85,7 +85,7 @@ func TestOpenRosterSplit2of4(t *testing.T) {
 // started. Fewer nodes found one cluster.
 func TestMoreNodesThanExpected(t *testing.T) {
 	exploreScope(t, scope{open: 5, expect: 3, attempts: 2, limit: 1 << 17})
-	for seed := range uint64(depth.Share(300)) {
+	for seed := range uint64(depth.Pick(12, 300)) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		expect := 2 + r.IntN(3)
 		w := dynamicWorld(expect+r.IntN(2*expect), expect, func(_ int, all []string) []string {
@@ -119,7 +119,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 // subset of their addresses as seeds, possibly with its own. All of them found
 // a cluster if they are connected through these seeds, and none does otherwise.
 func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
-	for lists := range 1 << 9 {
+	for lists := 1<<9 - 1; lists >= 0; lists -= depth.Pick(7, 1) {
 		knows := func(i, j int) bool { return lists>>(3*i+j)&1 == 1 }
 		w := dynamicWorld(3, 3, func(i int, all []string) []string {
 			var seeds []string
@@ -149,7 +149,7 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 // TestDiscoveryReturnsPartOfStatic checks that nodes with static founding found
 // nothing unless all have the same seeds.
 func TestDiscoveryReturnsPartOfStatic(t *testing.T) {
-	for lists := range 1 << 9 {
+	for lists := 1<<9 - 1; lists >= 0; lists -= depth.Pick(7, 1) {
 		w := newWorld()
 		for i, h := range []string{"a", "b", "c"} {
 			var seeds []string

@@ -18,7 +18,7 @@ import (
 func TestForeseeEnds(t *testing.T) {
 	const tick = cluster.Duration(time.Second)
 	longest, refused := 0, 0
-	for seed := range uint64(depth.Share(10000)) {
+	for seed := range uint64(depth.Pick(600, 10000)) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		s, rules := anything(r)
 		p := cluster.Policy{TargetVoters: []int{0, 1, 3, 5, 7}[r.IntN(5)],

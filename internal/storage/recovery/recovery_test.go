@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 const path = "/data"
@@ -242,13 +243,13 @@ func TestForceNewCrashAtEveryStep(t *testing.T) {
 	finished := false
 	base, all := lay(t, []entry{{term: 1}, {term: 2}}, 2)
 	for at := 1; !finished; at++ {
-		for mode := range crashfs.Modes {
+		for _, mode := range crashModes(at) {
 			fs := base.Kill()
 			n := 0
 			var img *crashfs.FS
 			fs.SetHook(func(crashfs.Op) error {
 				if n++; n == at {
-					img = fs.Crash(crashfs.Mode(mode), uint64(at))
+					img = fs.Crash(mode, uint64(at))
 				}
 				if n >= at {
 					return errPower
@@ -263,16 +264,16 @@ func TestForceNewCrashAtEveryStep(t *testing.T) {
 			}
 			r, err := Inspect(path, Options{FS: img.Kill()})
 			if err != nil {
-				t.Fatalf("power lost at operation %d, %v: %v", at, crashfs.Mode(mode), err)
+				t.Fatalf("power lost at operation %d, %v: %v", at, mode, err)
 			}
 			if old, done := r.Generation == 0 && len(r.Members) == 5 && r.LastIndex == 3, r.Generation == 1 &&
 				len(r.Members) == 1 && r.LastIndex == 4; !old && !done {
-				t.Fatalf("power lost at operation %d, %v: neither old nor new: %+v", at, crashfs.Mode(mode), r)
+				t.Fatalf("power lost at operation %d, %v: neither old nor new: %+v", at, mode, r)
 			}
 			out, err := ForceNew(path, Options{FS: img, Cluster: "c"})
 			if err != nil || out.Generation != 1 || out.Kept != 3 || out.LastIndex != 4 ||
 				!slices.Equal(ids(out.Members), ids(all[:1])) || len(out.Lost) != 4 {
-				t.Fatalf("power lost at operation %d, %v, and done again: %+v, %v", at, crashfs.Mode(mode), out, err)
+				t.Fatalf("power lost at operation %d, %v, and done again: %+v, %v", at, mode, out, err)
 			}
 		}
 	}
@@ -305,4 +306,15 @@ func TestForceNewOutdated(t *testing.T) {
 	if !again.Before || again.Generation != 5 {
 		t.Fatalf("again: %+v", again)
 	}
+}
+
+// crashModes returns the kinds of power loss to try at an operation: all of them, or one at
+// reduced depth.
+func crashModes(at int) (modes []crashfs.Mode) {
+	for mode := range crashfs.Modes {
+		if !depth.Reduced() || mode == at%crashfs.Modes {
+			modes = append(modes, crashfs.Mode(mode))
+		}
+	}
+	return modes
 }

@@ -87,14 +87,14 @@ func TestRestoreCrashAtEveryStep(t *testing.T) {
 	finished := false
 	halves := 0
 	for at := 1; !finished; at++ {
-		for mode := range crashfs.Modes {
+		for _, mode := range crashModes(at) {
 			fs := crashfs.New()
 			check(t, fs.MkdirAll(path, 0o700))
 			n := 0
 			var img *crashfs.FS
 			fs.SetHook(func(crashfs.Op) error {
 				if n++; n == at {
-					img = fs.Crash(crashfs.Mode(mode), uint64(at))
+					img = fs.Crash(mode, uint64(at))
 				}
 				if n >= at {
 					return errPower
@@ -114,7 +114,7 @@ func TestRestoreCrashAtEveryStep(t *testing.T) {
 				halves++
 				opt.FS = img
 				if _, err := Restore(path, opt, imageOf(img, "content")); err != nil {
-					t.Fatalf("power lost at operation %d, %v, and done again: %v", at, crashfs.Mode(mode), err)
+					t.Fatalf("power lost at operation %d, %v, and done again: %v", at, mode, err)
 				}
 			}
 			restored(t, img)

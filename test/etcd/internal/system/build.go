@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 
 	"github.com/musterhq/muster/internal/testkit/testproc"
@@ -21,10 +22,16 @@ func Root() string {
 	return root
 }
 
+// built maps the name of each program that this process has built to its path.
+var built sync.Map
+
 // Build compiles the main package pkg to bin/compat-<name> in the repository, and returns
 // the binary's path. An up-to-date binary is reused. The module argument is the directory
 // to build in, relative to the repository's root. A file lock serialises concurrent builds.
 func Build(name, module, pkg string) (string, error) {
+	if out, ok := built.Load(name); ok {
+		return out.(string), nil // even an up-to-date build takes a second
+	}
 	bin := filepath.Join(Root(), "bin")
 	if err := os.MkdirAll(bin, 0o755); err != nil {
 		return "", err
@@ -35,7 +42,11 @@ func Build(name, module, pkg string) (string, error) {
 	}
 	defer unlock()
 	out := filepath.Join(bin, "compat-"+name)
-	return out, testproc.Build(context.Background(), filepath.Join(Root(), module), out, pkg)
+	if err := testproc.Build(context.Background(), filepath.Join(Root(), module), out, pkg); err != nil {
+		return "", err
+	}
+	built.Store(name, out)
+	return out, nil
 }
 
 func lock(name string) (unlock func(), err error) {
