@@ -2,7 +2,6 @@ package muster
 
 import (
 	"context"
-	"net"
 	"sync"
 	"sync/atomic"
 
@@ -66,22 +65,21 @@ func (s *starting) startRepair(nc node.Config) *Node {
 }
 
 func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report func(event.Reason)) (*node.Node, error) {
-	listeners := append([]net.Listener{nc.Listener}, nc.More...)
 	listen := addrs(s.cfg.PeerListen)
-	for i, l := range listeners {
+	for i, l := range nc.Listeners {
 		listen[i] = withPortOf(listen[i], l)
 	}
 	err := s.disk.FromPeers(ctx, repair.Peers{
 		Member:    nc.Config,
 		Network:   nc.Network,
-		Listeners: listeners,
+		Listeners: nc.Listeners,
 		Discovery: nc.Discovery,
 		Report:    report,
 	})
 	if err != nil {
 		return nil, err
 	}
-	if nc.Listener, nc.More, err = s.listen(listen); err != nil {
+	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
 	s.setDisk(&nc)

@@ -114,10 +114,10 @@ func (s *starting) start() (*Node, error) {
 		}
 	}
 	nc := s.nodeConfig()
-	if nc.Listener, nc.More, err = s.listen(addrs(cfg.PeerListen)); err != nil {
+	if nc.Listeners, err = s.listen(addrs(cfg.PeerListen)); err != nil {
 		return nil, err
 	}
-	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: advertised(cfg, nc.Listener), Zone: cfg.Zone}
+	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: advertised(cfg, nc.Listeners[0]), Zone: cfg.Zone}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(strings.Join(addrs(cfg.ClientAdvertise), ","), ",")
 	s.setDisk(&nc)
 	if s.disk.NeedsPeers() {
@@ -149,20 +149,16 @@ func (s *starting) setDisk(nc *node.Config) {
 }
 
 // listen listens for peers on all addresses.
-func (s *starting) listen(addresses []string) (first net.Listener, more []net.Listener, err error) {
+func (s *starting) listen(addresses []string) (listeners []net.Listener, err error) {
 	for _, a := range addresses {
 		l, err := s.cfg.Network.Listen(a)
 		if err != nil {
-			return nil, nil, fmt.Errorf("listen for peers at %s: %w", a, err)
+			return nil, fmt.Errorf("listen for peers at %s: %w", a, err)
 		}
 		s.closers = append(s.closers, l)
-		if first == nil {
-			first = l
-		} else {
-			more = append(more, l)
-		}
+		listeners = append(listeners, l)
 	}
-	return first, more, nil
+	return listeners, nil
 }
 
 // nodeConfig returns the configuration of the runtime, without its addresses and what setDisk sets.

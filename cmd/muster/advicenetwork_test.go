@@ -3,6 +3,7 @@ package main
 import (
 	"crypto/x509"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -253,7 +254,7 @@ func (w *world) mock(name string, hello func(*wire.Hello), refuses func(wire.Hel
 	s := &stranger{self: w.identities(name)[0], hello: hello, refuses: refuses}
 	l, err := w.net.Node(name).Listen(s.self.PeerAddr)
 	w.check(err)
-	s.tr = transport.New(transport.Config{Network: w.net.Node(name), Listener: l, Handler: s})
+	s.tr = transport.New(transport.Config{Network: w.net.Node(name), Listeners: []net.Listener{l}, Handler: s})
 	s.tr.Start()
 	w.host(name).mock = s
 	return s

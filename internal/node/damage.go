@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -119,10 +120,7 @@ func (n *Node) suspectSnapshot(err error) bool {
 	if !errors.Is(err, snapshot.ErrDamaged) && !(refused && refusal.Code == snapshot.RefusedDamaged) {
 		return false
 	}
-	select {
-	case n.damage.suspect <- struct{}{}:
-	default:
-	}
+	wait.Notify(n.damage.suspect)
 	return true
 }
 
@@ -163,7 +161,7 @@ var errReplaced = fmt.Errorf("%w: its repair has just finished", ErrNotMember)
 // repair calls report with what it waits for. If it returns nil, the node emits no Stopped event,
 // because another node has taken its place.
 func StartIdle(cfg Config, repair func(ctx context.Context, report func(event.Reason)) error) *Node {
-	cfg.Listener, cfg.More = nil, nil
+	cfg.Listeners = nil
 	n := newNode(cfg)
 	n.idle, n.m = true, member.NewIdle(n.cfg.Config, (*runtime)(n))
 	n.emitDamage()

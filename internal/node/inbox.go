@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // inputs is the work that is waiting for the event loop.
@@ -45,10 +46,7 @@ func (b *inbox) put(add func(*inputs)) bool {
 	}
 	add(&b.in)
 	b.mu.Unlock()
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(b.wake)
 	return true
 }
 
@@ -110,10 +108,7 @@ func (q *queue[T]) put(jobs ...T) {
 	q.mu.Lock()
 	q.jobs = append(q.jobs, jobs...)
 	q.mu.Unlock()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(q.wake)
 }
 
 // take waits until there are jobs and removes all of them. It returns nil if done is closed

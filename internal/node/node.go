@@ -42,8 +42,7 @@ type Config struct {
 	ScrubInterval time.Duration   // between two passes of the scrub; 0 or less: no scrub
 
 	Network   transport.Network
-	Listener  net.Listener         // owned
-	More      []net.Listener       // further listeners; owned
+	Listeners []net.Listener       // owned
 	Discovery []discovery.Provider // each provider runs in its own goroutine until the node ends
 	Logger    *slog.Logger
 	OnEvent   func(event.Event) // called for each event, one after another; may be nil
@@ -112,8 +111,7 @@ func newNode(cfg Config) *Node {
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.tr = transport.New(transport.Config{
 		Network:        cfg.Network,
-		Listener:       cfg.Listener,
-		More:           cfg.More,
+		Listeners:      cfg.Listeners,
 		Handler:        (*handler)(n),
 		Logger:         n.log,
 		RoundTrip:      cfg.OnRoundTrip,

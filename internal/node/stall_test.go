@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -56,7 +57,7 @@ func (h *testNode) stall() {
 }
 
 // startNode starts the i-th of three founders on a disk.
-func startNode(t *testing.T, net *transport.Memory, i int, fs *crashfs.FS) (*testNode, error) {
+func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (*testNode, error) {
 	t.Helper()
 	name := fmt.Sprint("n", i)
 	dir, err := datadir.Open("/data", datadir.Options{FS: fs, Name: name})
@@ -71,7 +72,7 @@ func startNode(t *testing.T, net *transport.Memory, i int, fs *crashfs.FS) (*tes
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := net.Node(name)
+	at := network.Node(name)
 	l, err := at.Listen(name + ":1")
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +87,7 @@ func startNode(t *testing.T, net *transport.Memory, i int, fs *crashfs.FS) (*tes
 			Heartbeat: 20 * time.Millisecond, ElectionTicks: 10, SnapshotLogBytes: 1 << 30, MaxPendingBytes: 1 << 20,
 			Disk: member.Disk{Log: log, Snapshots: images, State: dir, Machine: h.machine},
 		},
-		MaxCommandBytes: 1 << 10, Owned: []io.Closer{dir}, Network: at, Listener: l, Logger: slog.New(slog.DiscardHandler),
+		MaxCommandBytes: 1 << 10, Owned: []io.Closer{dir}, Network: at, Listeners: []net.Listener{l}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -113,9 +114,9 @@ func eventually(t *testing.T, what string, ok func() bool) {
 // TestLeaderWhoseDiskStalls: others lead within seconds, the member says what is the
 // matter with it, ends when it is told to, and can be started again.
 func TestLeaderWhoseDiskStalls(t *testing.T) {
-	net, nodes := transport.NewMemory(), []*testNode{}
+	network, nodes := transport.NewMemory(), []*testNode{}
 	for i := 1; i <= 3; i++ {
-		h, err := startNode(t, net, i, crashfs.New())
+		h, err := startNode(t, network, i, crashfs.New())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -177,7 +178,7 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	old.works = nil
 	var again *testNode
 	eventually(t, "the directory is released once the disk works", func() (ok bool) {
-		h, err := startNode(t, net, at+1, old.fs)
+		h, err := startNode(t, network, at+1, old.fs)
 		again = h
 		return err == nil
 	})
@@ -187,9 +188,9 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 // TestCloseOnSlowDisk: closing syncs the log more than once. A disk that takes less than
 // the limit for each sync has not stalled.
 func TestCloseOnSlowDisk(t *testing.T) {
-	net, nodes := transport.NewMemory(), []*testNode{}
+	network, nodes := transport.NewMemory(), []*testNode{}
 	for i := 1; i <= 3; i++ {
-		h, err := startNode(t, net, i, crashfs.New())
+		h, err := startNode(t, network, i, crashfs.New())
 		if err != nil {
 			t.Fatal(err)
 		}

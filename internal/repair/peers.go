@@ -70,12 +70,7 @@ func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r.learn(slices.Concat(d.peers, cfg.Member.Seeds)...)
 	r.asMember = transport.New(transport.Config{Network: cfg.Network, Handler: &handler{r, &r.memberView}})
 	defer r.asMember.Close()
-	r.asSuccessor = transport.New(transport.Config{
-		Network:  cfg.Network,
-		Listener: cfg.Listeners[0],
-		More:     cfg.Listeners[1:],
-		Handler:  &handler{r, &r.successorView},
-	})
+	r.asSuccessor = transport.New(transport.Config{Network: cfg.Network, Listeners: cfg.Listeners, Handler: &handler{r, &r.successorView}})
 	defer r.asSuccessor.Close()
 	r.asSuccessor.Start()
 

@@ -1,4 +1,4 @@
-// Package wait has a sleep that a context can end.
+// Package wait has a sleep that a context can end, and wakes goroutines that wait on a channel.
 package wait
 
 import (
@@ -13,5 +13,13 @@ func Sleep(ctx context.Context, d time.Duration) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+}
+
+// Notify sends to a channel of capacity 1, unless there is a value in it already.
+func Notify(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

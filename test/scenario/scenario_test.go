@@ -160,7 +160,7 @@ func newStranger(t *testing.T, c *mustertest.Cluster, name string, member cluste
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.tr = transport.New(transport.Config{Network: network, Listener: l, Handler: s})
+	s.tr = transport.New(transport.Config{Network: network, Listeners: []net.Listener{l}, Handler: s})
 	s.tr.Start()
 	t.Cleanup(func() { s.tr.Close() })
 	return s

@@ -53,11 +53,15 @@ func (t *Transport) serve(c *conn) {
 			err = t.serveControl(c, peer)
 		case wire.ForMessages:
 			if p := t.peer(peer.Self.NodeID); p != nil {
-				signal(p.connectNow)
+				wait.Notify(p.connectNow)
 			}
 			t.cfg.OnLink(peer.Self.NodeID, wire.PeerConnected)
 			err = t.serveMessages(c, peer)
-			t.cfg.OnLink(peer.Self.NodeID, endEvent(err))
+			if isTimeout(err) {
+				t.cfg.OnLink(peer.Self.NodeID, wire.PeerTimedOut)
+			} else {
+				t.cfg.OnLink(peer.Self.NodeID, wire.PeerHungUp)
+			}
 		case wire.ForSnapshot, wire.ForFetch:
 			t.cfg.Handler.Snapshot(t.ctx, peer, c)
 		case wire.ForQuestions:
@@ -141,7 +145,7 @@ func (t *Transport) serveControl(c *conn, peer wire.Hello) error {
 	readEnded := make(chan struct{})
 	go func() { // cancels the request if the peer closes the connection
 		defer close(readEnded)
-		if _, err := c.Read(make([]byte, 1)); err == nil || !isTimeout(err) {
+		if _, err := c.Read(make([]byte, 1)); !isTimeout(err) {
 			cancel()
 		}
 	}()
@@ -158,14 +162,6 @@ func (t *Transport) serveControl(c *conn, peer wire.Hello) error {
 		return fmt.Errorf("write response: %w", err)
 	}
 	return nil
-}
-
-// endEvent returns the event for an accepted connection for messages that ended with err.
-func endEvent(err error) wire.LinkEvent {
-	if isTimeout(err) {
-		return wire.PeerTimedOut
-	}
-	return wire.PeerHungUp
 }
 
 func isTimeout(err error) bool {

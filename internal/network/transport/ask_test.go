@@ -199,7 +199,7 @@ func TestAskOldRelease(t *testing.T) {
 func BenchmarkAsk(b *testing.B) {
 	n := &node{id: 2}
 	ta, tb := start(b, TCP{}, "127.0.0.1:0", &node{id: 1}, nil), start(b, TCP{}, "127.0.0.1:0", n, nil)
-	ta.SetPeers(map[cluster.NodeID]string{2: tb.cfg.Listener.Addr().String()})
+	ta.SetPeers(map[cluster.NodeID]string{2: tb.cfg.Listeners[0].Addr().String()})
 	for b.Loop() {
 		if _, _, err := ta.Ask(b.Context(), 2, []byte("question")); err != nil {
 			b.Fatal(err)

@@ -13,8 +13,7 @@ import (
 type conn struct {
 	net.Conn
 	t       *Transport
-	inbound bool
-	nth     int                     // of an accepted connection: how many were open, including this one
+	nth     int                     // how many accepted connections were open, including this one; 0: this node has dialled
 	from    cluster.NodeID          // the peer that opened it for messages or questions, or 0; guarded by t.mu
 	traffic atomic.Pointer[traffic] // nil: the other side is not a peer
 	writing sync.Mutex              // held by writeFrame
@@ -56,12 +55,10 @@ func (c *conn) writeFrame(frame []byte) error {
 // Close implements [net.Conn]. It may be called more than once.
 func (c *conn) Close() error {
 	c.t.mu.Lock()
-	if _, ok := c.t.conns[c]; ok {
-		delete(c.t.conns, c)
-		if c.inbound {
-			c.t.inbound--
-		}
+	if _, open := c.t.conns[c]; open && c.nth > 0 {
+		c.t.inbound--
 	}
+	delete(c.t.conns, c)
 	c.t.mu.Unlock()
 	return c.Conn.Close()
 }
@@ -75,7 +72,7 @@ func (t *Transport) track(raw net.Conn, inbound bool) (*conn, error) {
 		raw.Close()
 		return nil, ErrClosed
 	}
-	c := &conn{Conn: raw, t: t, inbound: inbound}
+	c := &conn{Conn: raw, t: t}
 	t.conns[c] = struct{}{}
 	if inbound {
 		t.inbound++

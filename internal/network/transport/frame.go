@@ -89,11 +89,8 @@ func (f *framer) flush() error {
 	return err
 }
 
-// keepAlive writes an empty frame.
-func (f *framer) keepAlive() error {
-	f.buf = append(f.buf[:0], make([]byte, wire.FrameHeaderLen)...)
-	return f.flush()
-}
+// keepAliveFrame is an empty frame, which shows that its sender is alive.
+var keepAliveFrame = wire.AppendFrame(nil, wire.KindMessages, nil)
 
 // frameReader reads frames for messages into a buffer that it reuses.
 type frameReader struct {

@@ -191,16 +191,13 @@ func (n memNode) try(host, addr string) (net.Conn, <-chan struct{}, error) {
 	m := n.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	l := m.listeners[addr]
 	switch {
 	case m.down[n.host]:
 		return nil, nil, syscall.ENETDOWN
 	case !m.reachesLocked(n.host, host) || !m.reachesLocked(host, n.host):
 		return nil, m.changed, nil
-	case m.down[host]:
-		return nil, nil, syscall.ECONNREFUSED
-	}
-	l := m.listeners[addr]
-	if l == nil {
+	case m.down[host], l == nil:
 		return nil, nil, syscall.ECONNREFUSED
 	}
 	near, far := m.connectLocked(n.host, host, memAddr(net.JoinHostPort(n.host, m.portLocked())), memAddr(addr))

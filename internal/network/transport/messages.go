@@ -75,7 +75,7 @@ func (p *peer) sendQueued(ctx context.Context, c *conn, addr string, protocol in
 			}
 		case <-keepAlive.C:
 			if idle {
-				if err := out.keepAlive(); err != nil {
+				if _, err := c.Write(keepAliveFrame); err != nil {
 					return fmt.Errorf("send a keep-alive: %w", err)
 				}
 			}
@@ -117,7 +117,7 @@ func (p *peer) flushQueue(out *framer) (sent bool, err error) {
 
 // serveMessages passes received batches to the Handler until the connection ends.
 func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
-	in := frameReader{r: bufio.NewReaderSize(&messageReader{conn: c, peer: peer.Self.NodeID, out: framer{write: c.writeFrame}}, 64<<10)}
+	in := frameReader{r: bufio.NewReaderSize(&messageReader{conn: c, peer: peer.Self.NodeID}, 64<<10)}
 	for {
 		payload, err := in.next(wire.MaxFrame)
 		if err != nil {
@@ -144,7 +144,6 @@ func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
 type messageReader struct {
 	*conn
 	peer     cluster.NodeID
-	out      framer
 	answered time.Time // when the last keep-alive frame was sent
 }
 
@@ -160,7 +159,7 @@ func (r *messageReader) Read(b []byte) (int, error) {
 			p.heard = now
 			p.mu.Unlock()
 		}
-		if err := r.out.keepAlive(); err != nil {
+		if err := r.writeFrame(keepAliveFrame); err != nil {
 			return n, fmt.Errorf("answer a keep-alive: %w", err)
 		}
 	}

@@ -15,20 +15,18 @@ type Network interface {
 // TCP is the network of the operating system.
 type TCP struct{}
 
-// keepAlive returns the TCP keep-alive settings. They detect a vanished peer on
+// keepAlive holds the TCP keep-alive settings. They detect a vanished peer on
 // connections that carry no keep-alive frames of their own.
-func keepAlive() net.KeepAliveConfig {
-	return net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
-}
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 3 * time.Second, Count: 3}
 
 // Listen implements [Network].
 func (TCP) Listen(addr string) (net.Listener, error) {
-	lc := net.ListenConfig{KeepAliveConfig: keepAlive()}
+	lc := net.ListenConfig{KeepAliveConfig: keepAlive}
 	return lc.Listen(context.Background(), "tcp", addr)
 }
 
 // Dial implements [Network].
 func (TCP) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	d := net.Dialer{KeepAliveConfig: keepAlive()}
+	d := net.Dialer{KeepAliveConfig: keepAlive}
 	return d.DialContext(ctx, "tcp", addr)
 }

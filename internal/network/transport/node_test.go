@@ -136,7 +136,7 @@ func prepare(t testing.TB, network Network, addr string, n *node, change func(*C
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := Config{Network: network, Listener: l, Handler: n}
+	cfg := Config{Network: network, Listeners: []net.Listener{l}, Handler: n}
 	if change != nil {
 		change(&cfg)
 	}

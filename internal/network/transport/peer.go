@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // The pause between two attempts to connect doubles from firstPause to lastPause,
@@ -55,7 +56,7 @@ func newPeer(t *Transport, id cluster.NodeID, addr string) *peer {
 		t: t, id: id, addr: addr, ctx: ctx, cancel: cancel, began: time.Now(),
 		queued: make(chan struct{}, 1), connectNow: make(chan struct{}, 1), dialling: make(chan struct{}, 1),
 	}
-	p.deferral.wake = func() { signal(p.queued) }
+	p.deferral.wake = func() { wait.Notify(p.queued) }
 	return p
 }
 
@@ -83,7 +84,7 @@ func (p *peer) setAddress(addr string) {
 	p.addr = addr
 	p.mu.Unlock()
 	if !same {
-		signal(p.connectNow)
+		wait.Notify(p.connectNow)
 	}
 }
 

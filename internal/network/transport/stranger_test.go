@@ -104,7 +104,7 @@ func TestStrangersWhoDial(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tr := New(Config{Network: TCP{}, Listener: l, Handler: &node{id: 1}})
+	tr := New(Config{Network: TCP{}, Listeners: []net.Listener{l}, Handler: &node{id: 1}})
 	tr.Start()
 	defer tr.Close()
 	addr := l.Addr().String()

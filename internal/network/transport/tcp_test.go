@@ -28,7 +28,7 @@ func TestMessagesOverTCP(t *testing.T) {
 	}
 	ta := start(t, TCP{}, "127.0.0.1:0", a, nil)
 	ta.SetPeers(map[cluster.NodeID]string{2: lb.Addr().String()})
-	tb := New(Config{Network: TCP{}, Listener: lb, Handler: b})
+	tb := New(Config{Network: TCP{}, Listeners: []net.Listener{lb}, Handler: b})
 	tb.Start()
 	for i := range uint64(5000) {
 		ta.Send(2, numbered(i+1, 100))
@@ -67,7 +67,7 @@ func BenchmarkMessages(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			tb := New(Config{Network: TCP{}, Listener: lb, Handler: receiver})
+			tb := New(Config{Network: TCP{}, Listeners: []net.Listener{lb}, Handler: receiver})
 			tb.Start()
 			defer tb.Close()
 			ta := start(b, TCP{}, "127.0.0.1:0", sender, nil)
@@ -100,7 +100,7 @@ func TestTrafficIsCounted(t *testing.T) {
 	b := &node{id: 2, messages: messages, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
 		return wire.Response{Probe: &wire.ProbeReply{}}
 	}}
-	tb := New(Config{Network: TCP{}, Listener: lb, Handler: b})
+	tb := New(Config{Network: TCP{}, Listeners: []net.Listener{lb}, Handler: b})
 	tb.Start()
 	defer tb.Close()
 	trips := make(chan time.Duration, 10)
@@ -155,7 +155,7 @@ func TestSeveralListeners(t *testing.T) {
 	n := &node{id: 2, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
 		return wire.Response{Probe: &wire.ProbeReply{}}
 	}}
-	tb := New(Config{Network: TCP{}, Listener: ls[0], More: ls[1:], Handler: n})
+	tb := New(Config{Network: TCP{}, Listeners: ls, Handler: n})
 	tb.Start()
 	ta := New(Config{Network: TCP{}, Handler: &node{id: 1}})
 	defer ta.Close()

@@ -181,7 +181,7 @@ func TestTLSTrouble(t *testing.T) {
 				}}
 				heard := false
 				acceptor.check = func(wire.Hello, bool) *wire.Refusal { heard = true; return nil }
-				tb := New(Config{Network: to, Listener: l, Handler: acceptor, OnTLSFailure: far.note})
+				tb := New(Config{Network: to, Listeners: []net.Listener{l}, Handler: acceptor, OnTLSFailure: far.note})
 				tb.Start()
 				ta := New(Config{Network: from, Handler: &node{id: 1}, OnTLSFailure: near.note})
 				_, _, err = ta.Call(t.Context(), l.Addr().String(), 0, wire.Request{Probe: &wire.Probe{}})
@@ -227,7 +227,7 @@ func TestPublicPortWithoutRootsVerifies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	acceptor := New(Config{Network: m.Node("b"), Listener: l, Handler: &node{id: 2}})
+	acceptor := New(Config{Network: m.Node("b"), Listeners: []net.Listener{l}, Handler: &node{id: 2}})
 	acceptor.Start()
 	defer acceptor.Close()
 	if _, err := Secure(m.Node("a"), port).Dial(t.Context(), "b:1"); !errors.As(err, new(*OwnRefusal)) {
@@ -246,7 +246,7 @@ func TestTLSOfTheSystemIsForTheHost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		acceptor := New(Config{Network: m.Node(host), Listener: l,
+		acceptor := New(Config{Network: m.Node(host), Listeners: []net.Listener{l},
 			Handler: &node{id: 2, control: func(context.Context, wire.Hello, wire.Request) wire.Response {
 				return wire.Response{Probe: &wire.ProbeReply{}}
 			}}})
@@ -280,7 +280,7 @@ func TestTLSRenewed(t *testing.T) {
 	}
 	got := make(chan struct{}, 100)
 	b.messages = func(wire.Hello, *wire.Batch) { got <- struct{}{} }
-	tb := New(Config{Network: Secure(m.Node("b"), fb), Listener: lb, Handler: b})
+	tb := New(Config{Network: Secure(m.Node("b"), fb), Listeners: []net.Listener{lb}, Handler: b})
 	tb.Start()
 	defer tb.Close()
 	ta := New(Config{Network: Secure(m.Node("a"), fa), Handler: a})

@@ -60,11 +60,10 @@ type Handler interface {
 
 // Config configures a [Transport].
 type Config struct {
-	Network  Network
-	Listener net.Listener   // closed by the transport; nil: no connections are accepted
-	More     []net.Listener // further listeners
-	Handler  Handler
-	Logger   *slog.Logger // nil: no logs
+	Network   Network
+	Listeners []net.Listener // closed by the transport; may be empty
+	Handler   Handler
+	Logger    *slog.Logger // nil: no logs
 
 	// RoundTrip, if not nil, is called with the time that a peer took to answer a
 	// greeting. It must return at once.
@@ -170,19 +169,12 @@ func (t *Transport) Start() {
 	}
 	t.started = true
 	t.wg.Go(func() { t.unreachable.run(t.ctx, t.cfg.Handler.Unreachable) })
-	for _, l := range t.listeners() {
+	for _, l := range t.cfg.Listeners {
 		t.wg.Go(func() { t.accept(l) })
 	}
 	for _, p := range t.peers {
 		t.wg.Go(p.run)
 	}
-}
-
-func (t *Transport) listeners() []net.Listener {
-	if t.cfg.Listener == nil {
-		return nil
-	}
-	return append([]net.Listener{t.cfg.Listener}, t.cfg.More...)
 }
 
 // SetPeers replaces the set of peers: the addresses of all other members, by ID. The
@@ -295,7 +287,7 @@ func (t *Transport) Close() error {
 	var err error
 	if first {
 		t.cancel()
-		for _, l := range t.listeners() {
+		for _, l := range t.cfg.Listeners {
 			if lerr := l.Close(); !errors.Is(lerr, net.ErrClosed) {
 				err = cmp.Or(err, lerr)
 			}

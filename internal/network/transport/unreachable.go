@@ -28,7 +28,7 @@ func (u *unreachable) add(id cluster.NodeID) {
 		u.peers = append(u.peers, id)
 	}
 	u.mu.Unlock()
-	signal(u.changed)
+	wait.Notify(u.changed)
 }
 
 func (u *unreachable) run(ctx context.Context, report func(cluster.NodeID)) {
@@ -48,13 +48,5 @@ func (u *unreachable) run(ctx context.Context, report func(cluster.NodeID)) {
 		if wait.Sleep(ctx, reportPause) != nil {
 			return
 		}
-	}
-}
-
-// signal sends to a channel of capacity 1, unless there is a value in it already.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

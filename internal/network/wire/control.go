@@ -2,6 +2,7 @@ package wire
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
@@ -221,4 +222,14 @@ type ChangeReply struct {
 	Code   string         `json:"code,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 	Leader cluster.NodeID `json:"leader,omitempty"`
+}
+
+// Reach asks a member which other members it can reach, and what it waits for.
+type Reach struct{}
+
+// ReachReply is the response to Reach. The field Why holds the reasons that
+// `muster why` shows for the member, as JSON that this package does not read.
+type ReachReply struct {
+	Reach cluster.Reach   `json:"reach"`
+	Why   json.RawMessage `json:"why,omitempty"`
 }
