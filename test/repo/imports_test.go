@@ -33,7 +33,7 @@ var allowed = map[string]string{
 	"internal/network":  small + "cluster pki",
 	"internal/diagnose": "cluster event internal/network/wire",
 	"internal/core":     "cluster event internal/diagnose internal/network/wire",
-	"internal/storage":  "cluster event internal/diagnose internal/network/wire",
+	"internal/storage":  "cluster event internal/diagnose internal/network/wire internal/wait",
 	"internal/node":     small + "cluster event statemachine discovery internal/core internal/diagnose internal/network internal/storage",
 	"internal/repair":   small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
 	".":                 small + public + "internal/core internal/diagnose internal/network internal/node internal/repair internal/storage",

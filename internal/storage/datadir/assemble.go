@@ -16,55 +16,52 @@ import (
 //
 // path must be missing or empty, or left by an interrupted Assemble. Otherwise the error
 // is [ErrOccupied]. Other errors are [ErrInUse] and those of fill.
-func Assemble(path string, opt Options, fill func(*Dir) error) (Identity, error) {
+func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	opt.FS, opt.Offline = cmp.Or(opt.FS, fsys.OS), false
 	fs := opt.FS
 	if err := makeDir(fs, path); err != nil {
-		return Identity{}, err
+		return err
 	}
 	path, err := resolve(fs, path)
 	if err != nil {
-		return Identity{}, err
+		return err
 	}
 	if err := checkVacant(fs, path); err != nil {
-		return Identity{}, err
+		return err
 	}
 	lock, err := acquireLock(fs, path)
 	if err != nil {
-		return Identity{}, err
+		return err
 	}
-	id, err := assemble(fs, path, opt, fill)
-	return id, errors.Join(err, lock.Close())
+	return errors.Join(assemble(fs, path, opt, fill), lock.Close())
 }
 
 // assemble creates the content in a subdirectory and then moves it into path.
-func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) (id Identity, err error) {
+func assemble(fs fsys.FS, path string, opt Options, fill func(*Dir) error) error {
 	if err := checkVacant(fs, path); err != nil { // again, because the lock is held only now
-		return id, err
+		return err
 	}
 	if err := removeAssembled(fs, path); err != nil {
-		return id, err
+		return err
 	}
 	if err := fsys.SyncAncestors(fs, path); err != nil {
-		return id, err
+		return err
 	}
 	within := filepath.Join(path, assemblyDir)
 	if err := fs.MkdirAll(within, 0o700); err != nil {
-		return id, fmt.Errorf("create a subdirectory in the data directory: %w", err)
+		return fmt.Errorf("create a subdirectory in the data directory: %w", err)
 	}
 	if err := fsys.SyncDir(fs, path); err != nil {
-		return id, err
+		return err
 	}
 	d, err := Open(within, opt)
 	if err != nil {
-		return id, err
+		return err
 	}
-	id = d.Identity()
-	err = fill(d)
-	if err = errors.Join(err, d.Close()); err != nil {
-		return id, errors.Join(err, removeAssembled(fs, path))
+	if err := errors.Join(fill(d), d.Close()); err != nil {
+		return errors.Join(err, removeAssembled(fs, path))
 	}
-	return id, moveUp(fs, path)
+	return moveUp(fs, path)
 }
 
 // moveUp moves the content of Assemble's staging subdirectory into path. It moves the

@@ -126,9 +126,7 @@ func (d *Dir) load(opt Options) error {
 	case opt.Offline:
 		err = fmt.Errorf("%s is %w: it is empty", d.path, ErrForeign)
 	default:
-		if err = fsys.SyncAncestors(d.fs, d.path); err == nil {
-			r, err = newRecord(opt.Rand, opt.Name)
-		}
+		r, err = newRecord(Identity{Name: opt.Name}), fsys.SyncAncestors(d.fs, d.path)
 	}
 	if err == nil && !opt.Offline {
 		if err = r.addBoot(opt.Rand); err == nil {
@@ -138,7 +136,7 @@ func (d *Dir) load(opt Options) error {
 	if err != nil {
 		return err
 	}
-	d.id = Identity{Incarnation: r.Incarnation, Name: r.Name, Epoch: r.Epoch, Boots: r.Boots}
+	d.id = r.Identity
 	for _, dir := range []string{d.LogPath(), d.SnapshotPath(), d.MachinePath()} {
 		if err := d.fs.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("create a subdirectory in the data directory: %w", err)
@@ -212,9 +210,7 @@ func (d *Dir) saveDocument(name string, room *diskio.Room, v any) error {
 		err = fmt.Errorf("%w: store %s: %w", ErrFailed, name, err)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if d.err == nil {
-			d.err = err
-		}
+		d.err = cmp.Or(d.err, err)
 		return err
 	}
 	return nil

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -14,13 +15,13 @@ import (
 
 // Identity identifies the node that a data directory belongs to.
 type Identity struct {
-	Incarnation cluster.Incarnation
-	Name        string // of the member; "" until Open is called with a name
-	Epoch       uint64 // number of times that the directory was opened
+	Incarnation cluster.Incarnation `json:"incarnation"`
+	Name        string              `json:"name"`  // of the member; "" until Open is called with a name
+	Epoch       uint64              `json:"epoch"` // number of times that the directory was opened
 
 	// Boots holds a random ID for each of the node's most recent starts, newest first. If a
 	// disk is copied, the copy and the original get different IDs from then on.
-	Boots []string
+	Boots []string `json:"boots,omitempty"`
 }
 
 // keptBoots is the maximum length of Identity.Boots.
@@ -28,27 +29,21 @@ const keptBoots = 16
 
 // record is the content of the identity file.
 type record struct {
-	Incarnation cluster.Incarnation `json:"incarnation"`
-	Name        string              `json:"name"`
-	Epoch       uint64              `json:"epoch"`
-	Boots       []string            `json:"boots,omitempty"` // newest first
-	Created     string              `json:"created"`         // RFC 3339, UTC; for people
+	Identity
+	Created string `json:"created"` // RFC 3339, UTC; for people
 }
 
-// newRecord returns a new identity. It writes nothing.
-func newRecord(random io.Reader, name string) (record, error) {
-	r := record{Name: name, Created: time.Now().UTC().Format(time.RFC3339)}
-	for r.Incarnation.IsZero() {
-		if _, err := io.ReadFull(random, r.Incarnation[:]); err != nil {
-			return record{}, fmt.Errorf("generate the node's identity: %w", err)
-		}
-	}
-	return r, nil
-}
+// newRecord returns the content of an identity file that is created now.
+func newRecord(id Identity) record { return record{id, time.Now().UTC().Format(time.RFC3339)} }
 
 // addBoot records a start of the node: it increments the start counter r.Epoch, and adds
-// a new random ID to r.Boots.
+// a new random ID to r.Boots. At the first start, it also draws r.Incarnation.
 func (r *record) addBoot(random io.Reader) error {
+	for r.Incarnation.IsZero() {
+		if _, err := io.ReadFull(random, r.Incarnation[:]); err != nil {
+			return fmt.Errorf("generate the node's identity: %w", err)
+		}
+	}
 	var boot [8]byte
 	if _, err := io.ReadFull(random, boot[:]); err != nil {
 		return fmt.Errorf("generate the ID of this start: %w", err)
@@ -77,9 +72,7 @@ func load(fs fsys.FS, path, name string) (record, error) {
 		return record{}, fmt.Errorf("%s is the %w: it belongs to %q (member %s), not to %q; start %q with a directory of its own, "+
 			"or this one under the name %q", path, ErrOtherNode, r.Name, r.Incarnation.NodeID(), name, name, r.Name)
 	}
-	if r.Name == "" {
-		r.Name = name
-	}
+	r.Name = cmp.Or(r.Name, name)
 	return r, nil
 }
 

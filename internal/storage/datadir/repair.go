@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -61,13 +60,7 @@ func (d *Dir) Verify(p Part) error {
 
 // SaveIdentity durably replaces the identity file. The result of [Dir.Identity] does not change.
 func (d *Dir) SaveIdentity(id Identity) error {
-	return d.saveDocument(identityFile, d.room, record{
-		Incarnation: id.Incarnation,
-		Name:        id.Name,
-		Epoch:       id.Epoch,
-		Boots:       id.Boots,
-		Created:     time.Now().UTC().Format(time.RFC3339),
-	})
+	return d.saveDocument(identityFile, d.room, newRecord(id))
 }
 
 // LoadRepairs is like LoadState, for the value that SaveRepairs stored.

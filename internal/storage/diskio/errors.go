@@ -21,9 +21,6 @@ func IsTemporary(err error) bool { return isOneOf(err, temporary) }
 func IsLost(err error) bool { return errors.Is(err, fs.ErrNotExist) || isOneOf(err, unreadable) }
 
 func isOneOf(err error, list []syscall.Errno) bool {
-	if err == nil {
-		return false // without the allocation below
-	}
-	var no syscall.Errno
-	return errors.As(err, &no) && slices.Contains(list, no)
+	no, ok := errors.AsType[syscall.Errno](err)
+	return ok && slices.Contains(list, no)
 }

@@ -4,6 +4,7 @@
 package fsys
 
 import (
+	"context"
 	"io"
 	"io/fs"
 )
@@ -57,4 +58,20 @@ type File interface {
 type Usage struct {
 	Free  uint64 // available to this user
 	Total uint64
+}
+
+type contextKey struct{}
+
+// NewContext returns a context that carries fs. Tests start a node with such a context to
+// make its disk fail or stall.
+func NewContext(ctx context.Context, fs FS) context.Context {
+	return context.WithValue(ctx, contextKey{}, fs)
+}
+
+// FromContext returns the file system that ctx carries, or [OS].
+func FromContext(ctx context.Context) FS {
+	if fs, ok := ctx.Value(contextKey{}).(FS); ok {
+		return fs
+	}
+	return OS
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 )
 
 // OS is the real file system.
@@ -57,10 +58,10 @@ type osFile struct{ *os.File }
 // held is the set of files that this process has locked, by absolute path. It is needed
 // because the operating system lets a process lock a file twice, and releases the lock
 // when any descriptor of the file is closed.
-var held struct {
+var held = struct {
 	sync.Mutex
 	paths map[string]bool
-}
+}{paths: map[string]bool{}}
 
 func (osFS) Lock(name string) (io.Closer, error) {
 	path, err := filepath.Abs(name)
@@ -80,9 +81,6 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		_ = f.Close()
 		return nil, err
 	}
-	if held.paths == nil {
-		held.paths = map[string]bool{}
-	}
 	held.paths[path] = true
 	return &osLock{f, path}, nil
 }
@@ -97,4 +95,14 @@ func (l *osLock) Close() error {
 	defer held.Unlock()
 	delete(held.paths, l.path)
 	return l.f.Close()
+}
+
+// CheckSpace returns an error that wraps ENOSPC if fewer than need bytes are free in
+// dir. It returns nil if the free space is unknown.
+func CheckSpace(dir string, need int64) error {
+	u, err := OS.Usage(dir)
+	if err != nil || u.Total == 0 || u.Free >= uint64(need) {
+		return nil
+	}
+	return fmt.Errorf("%w: %d MiB are needed in %s, but only %d MiB are free", syscall.ENOSPC, need>>20+1, dir, u.Free>>20)
 }

@@ -226,8 +226,7 @@ func parseEntry(b []byte) (entry, error) {
 
 // message converts e to a raftpb.Entry, whose Data shares e's memory.
 func (e entry) message() *raftpb.Entry {
-	typ := raftpb.EntryType(e.typ)
-	m := &raftpb.Entry{Term: new(e.term), Index: new(e.index), Type: &typ}
+	m := &raftpb.Entry{Term: new(e.term), Index: new(e.index), Type: new(raftpb.EntryType(e.typ))}
 	if len(e.data) > 0 {
 		m.Data = e.data[:len(e.data):len(e.data)]
 	}

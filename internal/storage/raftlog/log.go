@@ -174,9 +174,7 @@ func (l *Log) Close() error {
 	l.mu.Lock()
 	segments := l.segments
 	l.segments = nil
-	if l.err == nil {
-		l.err = ErrClosed
-	}
+	l.err = cmp.Or(l.err, ErrClosed)
 	l.mu.Unlock()
 	for _, s := range segments {
 		s.release()

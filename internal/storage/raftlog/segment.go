@@ -23,8 +23,7 @@ func segmentName(n uint32) string { return fmt.Sprintf("%08x%s", n, segmentSuffi
 
 // parseSegmentName returns the number of a segment, and false for any other file.
 func parseSegmentName(name string) (uint32, bool) {
-	hex, _ := strings.CutSuffix(name, segmentSuffix)
-	n, err := strconv.ParseUint(hex, 16, 32)
+	n, err := strconv.ParseUint(strings.TrimSuffix(name, segmentSuffix), 16, 32)
 	return uint32(n), err == nil && n > 0 && segmentName(uint32(n)) == name
 }
 

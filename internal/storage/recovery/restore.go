@@ -46,8 +46,8 @@ type Restored struct {
 // dir must be empty or missing. No node starts on it before Restore has returned, and it is
 // durable then. The errors are those of package datadir and of write.
 func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint64, err error)) (Restored, error) {
-	out := Restored{Name: opt.Name, Cluster: opt.Cluster}
-	_, err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
+	out := Restored{Dir: dir, Name: opt.Name, Cluster: opt.Cluster}
+	err := datadir.Assemble(dir, datadir.Options{FS: opt.FS, Name: opt.Name}, func(d *datadir.Dir) error {
 		inc := d.Identity().Incarnation
 		self := wire.Identity{Incarnation: inc, NodeID: inc.NodeID(), Name: opt.Name}
 		nonce := make([]byte, 16)
@@ -70,7 +70,6 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 			Begun:    true,
 		})
 	})
-	out.Dir = dir
 	return out, err
 }
 

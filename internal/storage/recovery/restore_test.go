@@ -39,7 +39,7 @@ func restored(t *testing.T, fs *crashfs.FS) Report {
 	}
 	s, err := snapshot.Open(path+"/snapshot", fs)
 	check(t, err)
-	check(t, s.Newest().Verify())
+	check(t, s.Verify(s.Newest(), snapshot.FullSpeed))
 	return r
 }
 

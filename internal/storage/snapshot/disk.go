@@ -6,7 +6,6 @@ import (
 	"hash"
 	"hash/crc32"
 	"io"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -30,13 +29,7 @@ func (d disk) mkdir(dir string) error { return storageError(d.fs.MkdirAll(dir, 0
 
 func (d disk) rename(from, to string) error { return storageError(d.fs.Rename(from, to)) }
 
-func (d disk) remove(name string) error {
-	err := d.fs.RemoveAll(name)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	return storageError(err)
-}
+func (d disk) remove(name string) error { return storageError(d.fs.RemoveAll(name)) }
 
 func (d disk) syncDir(dir string) error { return syncError(fsys.SyncDir(d.fs, dir)) }
 

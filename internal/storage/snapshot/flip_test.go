@@ -54,7 +54,7 @@ func TestBitFlipsInAnImage(t *testing.T) {
 	flips := eachFlip(t, fs, good.dir, 8, func(fs *crashfs.FS, name string, off int) {
 		s, err := Open("/s", fs)
 		if err == nil {
-			err = s.Newest().Verify()
+			err = s.Newest().verifyFiles(FullSpeed)
 		}
 		if err != nil {
 			from, to := span(t, err, name)

@@ -48,7 +48,7 @@ func FuzzReceive(f *testing.F) {
 		fs := crashfs.New()
 		s := openStore(t, fs, "/s")
 		img, _, err := s.Receive(t.Context(), told{says: bytes.NewReader(said)}, nil)
-		if (err == nil) != (s.Newest() != nil) || err == nil && img.Verify() != nil {
+		if (err == nil) != (s.Newest() != nil) || err == nil && img.verifyFiles(FullSpeed) != nil {
 			t.Fatalf("%v, and the newest is %v", err, s.Newest())
 		}
 		again, err := Open("/s", fs.Crash(crashfs.None, 1))

@@ -120,8 +120,8 @@ func (m manifest) portable() manifest {
 	return m
 }
 
-func (m manifest) total() (n int64) {
-	for _, f := range m.Files {
+func totalSize(files []File) (n int64) {
+	for _, f := range files {
 		n += f.Size
 	}
 	return n
@@ -129,10 +129,9 @@ func (m manifest) total() (n int64) {
 
 // check returns ErrInvalid if the manifest is malformed or exceeds a limit.
 func (m *manifest) check() error {
-	if m.Version != manifestVersion {
-		return fmt.Errorf("%w: the manifest has version %d, but this release reads version %d", ErrInvalid, m.Version, manifestVersion)
-	}
 	switch {
+	case m.Version != manifestVersion:
+		return fmt.Errorf("%w: the manifest has version %d, but this release reads version %d", ErrInvalid, m.Version, manifestVersion)
 	case m.Meta.Index == 0:
 		return fmt.Errorf("%w: index 0", ErrInvalid)
 	case m.Meta.ConfState == nil:
@@ -168,12 +167,9 @@ func (m *manifest) check() error {
 // checkPath returns ErrInvalid unless p is a path below the current directory on
 // every operating system.
 func checkPath(p string) error {
-	bad := p == "" || len(p) > maxPath || p[0] == '/' || path.Clean(p) != p || p == "." ||
-		strings.ContainsAny(p, "\\:") || !filepath.IsLocal(filepath.FromSlash(p))
-	for _, r := range p {
-		bad = bad || r < ' ' || r == 0x7f || r == '\uFFFD'
-	}
-	if bad {
+	forbidden := func(r rune) bool { return r < ' ' || r == 0x7f || r == '\uFFFD' || r == '\\' || r == ':' }
+	if p == "" || len(p) > maxPath || p[0] == '/' || path.Clean(p) != p || p == "." ||
+		strings.ContainsFunc(p, forbidden) || !filepath.IsLocal(filepath.FromSlash(p)) {
 		return fmt.Errorf("%w: file name %.80q", ErrInvalid, p)
 	}
 	return nil

@@ -105,10 +105,10 @@ func (s *Store) removePartial() error {
 // removeStalePartial removes a partly received snapshot if the store has a complete
 // snapshot that is at least as new. It does nothing while a Receive is running.
 func (s *Store) removeStalePartial() error {
-	if !s.beginReceiving() {
+	if !s.receiving.TryLock() {
 		return nil
 	}
-	defer s.endReceiving()
+	defer s.receiving.Unlock()
 	offer, _, err := s.readOffer()
 	if newest := s.Newest(); err != nil || newest == nil || newest.Index < offer.Meta.Index {
 		return nil

@@ -62,10 +62,10 @@ func (r *receiver) receive() (*Snapshot, []byte, error) {
 		return nil, nil, err
 	}
 	s := r.store
-	if !s.beginReceiving() {
+	if !s.receiving.TryLock() {
 		return nil, nil, ErrBusy
 	}
-	defer s.endReceiving()
+	defer s.receiving.Unlock()
 	if snap, err := s.existing(offer.Meta); err != nil {
 		return nil, message, err
 	} else if snap != nil {
@@ -85,24 +85,6 @@ func (r *receiver) receive() (*Snapshot, []byte, error) {
 		return nil, message, s.keepPartial(err)
 	}
 	return snap, message, nil
-}
-
-// beginReceiving marks the store as receiving a snapshot. It returns false if the store
-// is already receiving one.
-func (s *Store) beginReceiving() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.receiving {
-		return false
-	}
-	s.receiving = true
-	return true
-}
-
-func (s *Store) endReceiving() {
-	s.mu.Lock()
-	s.receiving = false
-	s.mu.Unlock()
 }
 
 func (r *receiver) receiveOffer() (manifest, []byte, error) {
@@ -128,7 +110,7 @@ func (r *receiver) receiveOffer() (manifest, []byte, error) {
 
 // receiveFiles receives what is missing and completes the snapshot.
 func (r *receiver) receiveFiles(p *partial) (*Snapshot, error) {
-	meta, total := p.offer.Meta, p.offer.total()
+	meta, total := p.offer.Meta, totalSize(p.offer.Files)
 	if err := r.store.checkSpace(total - p.have()); err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 var errInvalidResponse = fmt.Errorf("%w: the receiver sent an unexpected response", ErrInvalid)
@@ -83,10 +84,7 @@ func (s *sender) receiveResponses() {
 	for {
 		p, err := s.receive()
 		if err == nil && p.Wait {
-			select {
-			case s.waits <- struct{}{}:
-			default:
-			}
+			wait.Notify(s.waits)
 			continue
 		}
 		if err == nil && p.Refused != nil {
@@ -139,10 +137,7 @@ func (s *sender) send(ctx context.Context) error {
 		(at.File == len(offer.Files) && at.Offset > 0) || (at.File < len(offer.Files) && at.Offset > offer.Files[at.File].Size) {
 		return errInvalidResponse
 	}
-	for _, f := range offer.Files[:at.File] {
-		s.sent += f.Size
-	}
-	s.sent += at.Offset
+	s.sent = totalSize(offer.Files[:at.File]) + at.Offset
 	s.opt.Progress(s.sent, s.total)
 	offset := at.Offset
 	for _, f := range offer.Files[at.File:] {

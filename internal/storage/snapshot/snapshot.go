@@ -36,7 +36,7 @@ func dirName(index, term uint64) string { return fmt.Sprintf("image-%016x-%016x"
 func (s *Snapshot) Dir() string { return filepath.Join(s.dir, dataDir) }
 
 // Size returns the total size of the files in bytes.
-func (s *Snapshot) Size() int64 { return s.manifest().total() }
+func (s *Snapshot) Size() int64 { return totalSize(s.Files) }
 
 // changed returns the error for a file that differs from the manifest.
 func changed(name string, f File, size int64, sum uint32) error {

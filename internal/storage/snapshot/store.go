@@ -26,9 +26,9 @@ type Store struct {
 	mu        sync.Mutex
 	snapshots []*Snapshot // sorted by index
 	drafts    int         // number of drafts so far
-	receiving bool        // Receive is running; only it uses partial
 
-	partial *partial // the partly received snapshot, if this process has received some of it
+	receiving sync.Mutex // guards partial and its directory; nobody waits for it
+	partial   *partial   // the partly received snapshot, if this process has received some of it
 }
 
 // These constants name the subdirectories of a [Store].
@@ -168,9 +168,8 @@ func (s *Store) acquireLocked(snap *Snapshot) func() {
 // Prune deletes old snapshots. It keeps the newest max(keep, 1) snapshots, and all that
 // are acquired. It also deletes a partly received snapshot that is outdated.
 func (s *Store) Prune(keep int) error {
-	var old []*Snapshot
+	var old, kept []*Snapshot
 	s.mu.Lock()
-	var kept []*Snapshot
 	for i, snap := range s.snapshots {
 		if i < len(s.snapshots)-max(keep, 1) && snap.refs == 0 {
 			old = append(old, snap)

@@ -223,7 +223,7 @@ func TestDamageOnDiskIsNamed(t *testing.T) {
 		fs := crashfs.New()
 		i := mustCommit(t, openStore(t, fs, "/s"), 10, someContents(1))
 		flip(t, fs, filepath.Join(i.Dir(), "000001.sst"), 1234)
-		if err := i.Verify(); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "000001.sst") {
+		if err := i.verifyFiles(FullSpeed); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "000001.sst") {
 			t.Fatalf("got %v", err)
 		}
 	})

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // idleTimeout is how long a read or write of a transfer may block. A busy receiver sends
@@ -102,19 +104,12 @@ func (s *stream) receiveChunk(limit int) ([]byte, error) {
 func (s *stream) withKeepalive(f func() error) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	done := make(chan struct{})
-	defer close(done)
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
 	wg.Go(func() {
-		tick := time.NewTicker(idleTimeout / 3)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				if s.send(packet{Wait: true}) != nil {
-					return // the next read or write fails too
-				}
-			case <-done:
-				return
+		for wait.Sleep(ctx, idleTimeout/3) == nil {
+			if s.send(packet{Wait: true}) != nil {
+				return // the next read or write fails too
 			}
 		}
 	})

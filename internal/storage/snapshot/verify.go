@@ -64,10 +64,7 @@ func (s *Store) CheckOnce(snap *Snapshot, pace Pace) error {
 	return nil
 }
 
-// Verify reads all files and compares them with the manifest. If a file has
-// changed, the error wraps [ErrDamaged].
-func (s *Snapshot) Verify() error { return s.verifyFiles(FullSpeed) }
-
+// verifyFiles reads all files. It returns ErrDamaged if one differs from the manifest.
 func (s *Snapshot) verifyFiles(pace Pace) error {
 	for _, f := range s.Files {
 		if err := pace(int(min(f.Size, 1<<30))); err != nil {

@@ -123,7 +123,7 @@ func sameContents(t testing.TB, i *Snapshot, want contents) {
 
 // holds reads the image back and compares.
 func holds(i *Snapshot, want contents) error {
-	if err := i.Verify(); err != nil {
+	if err := i.verifyFiles(FullSpeed); err != nil {
 		return err
 	}
 	files, _, err := i.disk.tree(i.Dir())
