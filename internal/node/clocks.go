@@ -77,9 +77,6 @@ func (n *Node) compareClock(p transport.PeerStatus) {
 	c := &n.clocks
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.last == nil {
-		c.last = map[cluster.NodeID]skew{}
-	}
 	// The peer has rounded its time down to a millisecond.
 	c.last[p.ID] = skew{least: there.Sub(answered), most: there.Sub(asked) + time.Millisecond, at: answered}
 }

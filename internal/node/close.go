@@ -101,9 +101,7 @@ func (n *Node) closeAll(cause error) error {
 	}
 	errs = append(errs, disk.Log.Close())
 	n.writing.stop()
-	for _, c := range n.cfg.Owned {
-		errs = append(errs, c.Close())
-	}
+	errs = append(errs, n.cfg.Dir.Close())        // last, because its lock protects the other files
 	errs = slices.DeleteFunc(errs, diskio.IsFull) // data that a full disk did not take was never acknowledged
 	return errors.Join(errs...)
 }

@@ -29,9 +29,6 @@ type damageState struct {
 
 // watchDamage starts the goroutines that find and repair damage.
 func (n *Node) watchDamage() {
-	if n.cfg.Journal == nil {
-		return
-	}
 	n.emitDamage()
 	n.wg.Go(n.scrub)
 	if machine, ok := n.cfg.Disk.Machine.(statemachine.Verifier); ok {
@@ -86,8 +83,6 @@ func (n *Node) recordStop(cause error) error {
 	_, corrupt := errors.AsType[*raftlog.CorruptError](cause)
 	incomplete, part := errors.Is(cause, member.ErrLogIncomplete), datadir.PartMachine
 	switch {
-	case n.cfg.Journal == nil:
-		return cause
 	case corrupt || incomplete:
 		part = datadir.PartLog
 	case !errors.Is(cause, statemachine.ErrDamaged):
@@ -106,9 +101,6 @@ func (n *Node) recordStop(cause error) error {
 func (n *Node) whyDamage() []event.Reason {
 	if r := n.damage.waiting.Load(); r != nil {
 		return []event.Reason{*r}
-	}
-	if n.cfg.Journal == nil {
-		return nil
 	}
 	return n.cfg.Journal.Why()
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -13,18 +14,9 @@ const diskInterval = 5 * time.Second
 
 // watchDisk checks the free space regularly until the node ends.
 func (n *Node) watchDisk() {
-	if n.cfg.DiskSpace == nil {
-		return
-	}
-	ticker := time.NewTicker(diskInterval)
-	defer ticker.Stop()
-	for {
+	n.checkDisk()
+	for wait.Sleep(n.ctx, diskInterval) == nil {
 		n.checkDisk()
-		select {
-		case <-ticker.C:
-		case <-n.ctx.Done():
-			return
-		}
 	}
 }
 
@@ -36,7 +28,7 @@ func (n *Node) checkDisk() {
 	if err != nil {
 		return // a write will fail if the disk is full
 	}
-	e := event.DiskSpace{Dir: n.cfg.DataDir, Free: free, Total: total, Low: free < min(total/20, 1<<30)}
+	e := event.DiskSpace{Dir: n.cfg.Dir.Path(), Free: free, Total: total, Low: free < min(total/20, 1<<30)}
 	var low *event.DiskSpace
 	if e.Low {
 		low = &e
@@ -56,10 +48,8 @@ func (n *Node) waitWhenFull() {
 			machine.Interrupt()
 		}
 	})
-	if n.cfg.Room != nil {
-		n.cfg.Room.Begin()
-		n.wg.Go(n.logDiskFull)
-	}
+	n.cfg.Room.Begin()
+	n.wg.Go(n.logDiskFull)
 }
 
 // diskFull returns the error of a write that waits because the disk is full, or nil if no write

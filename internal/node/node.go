@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/damage"
@@ -31,14 +32,12 @@ type Config struct {
 	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger and Discovers
 
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
-	DataDir         string                                // for messages
-	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes; nil: unknown
-	Room            *diskio.Room                          // makes writes wait while the disk is full; nil: they fail
+	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
+	Room            *diskio.Room                          // makes writes wait while the disk is full
 	MaxCommandBytes int
-	Owned           []io.Closer // closed last, in order
 
-	Dir           *datadir.Dir    // required if Journal is set
-	Journal       *damage.Journal // nil: damage is neither looked for nor recorded
+	Dir           *datadir.Dir    // owned
+	Journal       *damage.Journal // of Dir
 	ScrubInterval time.Duration   // between two passes of the scrub; 0 or less: no scrub
 
 	Network   transport.Network
@@ -73,8 +72,9 @@ type Node struct {
 	pending atomic.Int64     // approximate size of all commands in calls of Propose, in bytes
 	reading map[uint64]*read // by token; owned by the event loop
 
-	proposals  proposalPool
-	spareReads sync.Pool // finished reads, for reuse
+	// Finished proposals and reads, for reuse. Each node has its own pools, because a channel
+	// that was made in a testing/synctest bubble can't be used outside it.
+	spareProposals, spareReads sync.Pool
 
 	live    live
 	sources []*source
@@ -103,6 +103,7 @@ func newNode(cfg Config) *Node {
 	}
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
+	n.clocks.last = map[cluster.NodeID]skew{}
 	n.live.changed = make(chan struct{})
 	n.streams.sending, n.streams.failed = map[cluster.NodeID]progress{}, map[cluster.NodeID]failure{}
 	if cfg.SnapshotRate > 0 {
@@ -121,7 +122,7 @@ func newNode(cfg Config) *Node {
 		RedialTime:     2 * n.electionTimeout(), // raft's leader steps down after that at the latest
 	})
 	n.damage.suspect = make(chan struct{}, 1)
-	n.damage.inherited.Store(cfg.Journal != nil && cfg.Journal.Record().Pending())
+	n.damage.inherited.Store(cfg.Journal.Record().Pending())
 	return n
 }
 
@@ -200,4 +201,17 @@ func (n *Node) deliverEvents() {
 			n.cfg.OnEvent(e)
 		}
 	}
+}
+
+// logLevel returns the level at which an event is logged.
+func logLevel(e event.Event) slog.Level {
+	switch e := e.(type) {
+	case event.TwoClusters, event.ReformedTwice, event.DamageFound:
+		return slog.LevelError
+	case event.Forming:
+		if slices.ContainsFunc(e.Reasons, diagnose.IsConflict) {
+			return slog.LevelError
+		}
+	}
+	return slog.LevelInfo
 }

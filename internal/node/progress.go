@@ -72,7 +72,7 @@ func (s *streams) transfers(now time.Time, limit int64) (out []diagnose.Transfer
 		p := s.sending[to]
 		out = append(out, diagnose.Transfer{Peer: to, Index: p.index, Done: p.at, Total: p.total, Speed: p.speed(now), Limit: limit})
 	}
-	if p := s.receiving; p != nil {
+	if p := s.receiving; p.index != 0 {
 		out = append(out, diagnose.Transfer{Peer: s.from, Incoming: true, Index: p.index, Done: p.at, Total: p.total, Speed: p.speed(now)})
 	}
 	for _, to := range slices.Sorted(maps.Keys(s.failed)) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,24 +31,6 @@ type proposal struct {
 func (p *proposal) Finish(r statemachine.Result, err error) {
 	p.result, p.err = r, err
 	p.done <- struct{}{}
-}
-
-// proposalPool keeps finished proposals for reuse. Each node has its own pool, because a
-// channel that was made in a testing/synctest bubble can't be used outside it.
-type proposalPool struct{ pool sync.Pool }
-
-func (x *proposalPool) get() *proposal {
-	if p, ok := x.pool.Get().(*proposal); ok {
-		return p
-	}
-	return &proposal{done: make(chan struct{}, 1)}
-}
-
-// put returns p to the pool. Finish must have been called, and the waiting goroutine
-// must have received from p.done.
-func (x *proposalPool) put(p *proposal) {
-	*p = proposal{done: p.done}
-	x.pool.Put(p)
 }
 
 // Propose replicates a command and returns the result of this member's state machine; see
@@ -84,7 +67,10 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 var errRejected = fmt.Errorf("%w: leadership moved", ErrNotLeader)
 
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte) (statemachine.Result, error) {
-	p := n.proposals.get()
+	p, ok := n.spareProposals.Get().(*proposal)
+	if !ok {
+		p = &proposal{done: make(chan struct{}, 1)}
+	}
 	p.cmd, p.term, p.traced = cmd, term, n.tracedRequest(ctx)
 	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
 		return nil, n.stoppedErr()
@@ -100,7 +86,8 @@ func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte) (statem
 		return p.unfinished(n.electionTimeout())
 	}
 	result, err := p.result, p.err
-	n.proposals.put(p)
+	*p = proposal{done: p.done} // nobody uses p after Finish
+	n.spareProposals.Put(p)
 	return result, err
 }
 
@@ -252,12 +239,7 @@ func (w *waiters) takeWaiter(seq uint64) member.Waiter {
 func (w *waiters) drain() []*proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var out []*proposal
-	for _, p := range w.list {
-		if p != nil {
-			out = append(out, p)
-		}
-	}
+	out := slices.DeleteFunc(w.list, func(p *proposal) bool { return p == nil })
 	w.list, w.live = nil, 0
 	return out
 }

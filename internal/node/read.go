@@ -58,13 +58,12 @@ func (n *Node) read(rs []*read) {
 	for _, r := range rs {
 		switch {
 		case r.canceled:
-			continue
 		case !n.m.InCluster():
 			r.finish(0, ErrNotMember)
-			continue
+		default:
+			r.token = n.m.Read()
+			n.reading[r.token] = r
 		}
-		r.token = n.m.Read()
-		n.reading[r.token] = r
 	}
 }
 

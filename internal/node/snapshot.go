@@ -25,7 +25,7 @@ type streams struct {
 
 	mu         sync.Mutex
 	sending    map[cluster.NodeID]progress
-	receiving  *progress                  // nil: no snapshot is being received
+	receiving  progress                   // zero: no snapshot is being received
 	from       cluster.NodeID             // sender of receiving
 	failed     map[cluster.NodeID]failure // by receiver, if the last snapshot could not be sent
 	receiveErr *failure                   // why the last snapshot could not be received; nil: it was
@@ -157,12 +157,10 @@ func (s *streams) ended(to cluster.NodeID, index uint64, err error) {
 func (s *streams) receive(from cluster.NodeID, p progress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	was := progress{}
-	if s.receiving != nil && s.from == from {
-		was = *s.receiving
+	if s.from != from {
+		s.receiving = progress{}
 	}
-	p = p.withMarks(was, time.Now())
-	s.receiving, s.from = &p, from
+	s.receiving, s.from = p.withMarks(s.receiving, time.Now()), from
 }
 
 // received records the result of receiving a snapshot, and returns how much had arrived.
@@ -175,11 +173,8 @@ func (s *streams) received(from cluster.NodeID, err error) progress {
 	case !errors.Is(err, snapshot.ErrStale) && !errors.Is(err, snapshot.ErrBusy):
 		s.receiveErr = &failure{err: err, when: time.Now(), from: from}
 	}
-	if s.receiving == nil {
-		return progress{}
-	}
-	p := *s.receiving
-	s.receiving = nil
+	p := s.receiving
+	s.receiving = progress{}
 	return p
 }
 

@@ -11,10 +11,7 @@ import (
 // stopwatch measures how long an operation has been running. Any goroutine may read it.
 type stopwatch struct{ began atomic.Pointer[time.Time] }
 
-func (s *stopwatch) start() {
-	now := time.Now()
-	s.began.Store(&now)
-}
+func (s *stopwatch) start() { s.began.Store(new(time.Now())) }
 
 func (s *stopwatch) stop() { s.began.Store(nil) }
 

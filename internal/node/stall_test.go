@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"slices"
@@ -17,7 +16,9 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -72,6 +73,10 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 	if err != nil {
 		t.Fatal(err)
 	}
+	journal, err := damage.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
 	at := network.Node(name)
 	l, err := at.Listen(name + ":1")
 	if err != nil {
@@ -87,7 +92,9 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 			Heartbeat: 20 * time.Millisecond, ElectionTicks: 10, SnapshotLogBytes: 1 << 30, MaxPendingBytes: 1 << 20,
 			Disk: member.Disk{Log: log, Snapshots: images, State: dir, Machine: h.machine},
 		},
-		MaxCommandBytes: 1 << 10, Owned: []io.Closer{dir}, Network: at, Listeners: []net.Listener{l}, Logger: slog.New(slog.DiscardHandler),
+		MaxCommandBytes: 1 << 10, Dir: dir, Journal: journal, Room: diskio.NewRoom(),
+		DiskSpace: func() (int64, int64, error) { return 1 << 40, 1 << 40, nil },
+		Network:   at, Listeners: []net.Listener{l}, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)

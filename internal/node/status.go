@@ -5,11 +5,10 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/musterhq/muster/internal/node/member"
-
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
 )
 
 // Status returns what this node knows about itself and the cluster; see muster.Node.Status.
@@ -20,13 +19,11 @@ func (n *Node) Status() *cluster.Status {
 	s.Committed = max(s.Committed, s.Applied)
 	s.Last = max(s.Last, s.Committed)
 	s.Pending = n.waiters.count()
-	select {
-	case <-n.ctx.Done():
+	if n.ctx.Err() != nil {
 		s.State = "stopped"
 		if errors.Is(context.Cause(n.ctx), member.ErrRemoved) {
 			s.Stage = string(wire.Removed)
 		}
-	default:
 	}
 	links := map[cluster.NodeID]transport.PeerStatus{}
 	for _, p := range n.tr.Peers() {

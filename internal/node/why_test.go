@@ -10,12 +10,25 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
 // TestWhyStalled: each of the workers that can wait for the disk for ever has a reason
 // that names it.
 func TestWhyStalled(t *testing.T) {
 	self := cluster.MemberStatus{Member: cluster.Member{ID: 1, Name: "n1"}}
+	dir, err := datadir.Open("/data", datadir.Options{FS: crashfs.New()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	journal, err := damage.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for want, change := range map[string]func(*member.View, *Node){
 		"":              func(*member.View, *Node) {},
 		"disk_stalled":  func(v *member.View, _ *Node) { v.Status.Members[0].DiskStalled = 5000 },
@@ -26,7 +39,8 @@ func TestWhyStalled(t *testing.T) {
 			n.ticked.began.Store(&long)
 		},
 	} {
-		n, v := &Node{ctx: t.Context(), tr: transport.New(transport.Config{})}, &member.View{Stage: wire.InCluster}
+		n := &Node{cfg: Config{Journal: journal, Room: diskio.NewRoom()}, ctx: t.Context(), tr: transport.New(transport.Config{})}
+		v := &member.View{Stage: wire.InCluster}
 		v.Status.Self, v.Status.Members = self.Member, []cluster.MemberStatus{self}
 		change(v, n)
 		got := ""

@@ -89,7 +89,7 @@ func bootStill(t *testing.T, fs *crashfs.FS, imageBytes int64) (*still, error) {
 	s.machine = &counter{s: s}
 	s.writer = &Writer{Log: log, Send: s.Send, Restore: s.restore}
 	s.applier = &Applier{Self: self.NodeID, Machine: s.machine, Snapshots: store, TakeWaiter: func(uint64) Waiter { return nil }}
-	var pin PinStore
+	var pin *datadir.PinFile
 	if _, err := fs.Stat("/pins"); err == nil {
 		if pin, err = datadir.OpenPin(fs, "/pins/a"); err != nil {
 			return nil, err

@@ -82,23 +82,21 @@ func (m *Member) joinAsLeader(j wire.Join, reply func(wire.JoinReply)) {
 		return
 	}
 	m.call(j.Self.PeerAddr, 0, wire.Request{Probe: &wire.Probe{}}, CallTimeout/2, func(_ wire.Response, hello wire.Hello, err error) {
-		why := ""
+		wait := &wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Leader: m.cfg.Self.NodeID}
 		switch {
 		case err != nil:
-			why = fmt.Sprintf("the leader can't reach the node at its advertised address %s: %v", j.Self.PeerAddr, err)
+			wait.Reason = fmt.Sprintf("the leader can't reach the node at its advertised address %s: %v", j.Self.PeerAddr, err)
 		case hello.Self.Incarnation != j.Self.Incarnation:
-			why = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
+			wait.Reason = fmt.Sprintf("another node (%s) responds at its advertised address %s", hello.Self.Name, j.Self.PeerAddr)
 		default:
-			if wait := m.checkApproval(j.Self); wait != nil {
-				m.rep.DequeueJoin(j.Self.NodeID)
-				reply(*wait)
-				return
-			}
+			wait = m.checkApproval(j.Self)
+		}
+		if wait == nil {
 			m.addLearner(j, reply)
 			return
 		}
 		m.rep.DequeueJoin(j.Self.NodeID)
-		reply(wire.JoinReply{Status: wire.JoinPending, Code: wire.CodeUnreachable, Reason: why, Leader: m.cfg.Self.NodeID})
+		reply(*wait)
 	})
 }
 

@@ -12,15 +12,6 @@ import (
 // directory or the configuration.
 var ErrPin = errors.New("pin refused")
 
-// PinStore stores the [Pin], which names the node's cluster, outside the data
-// directory. LoadPin returns false if no Pin is stored. SavePin returns when the Pin
-// is durable.
-type PinStore interface {
-	LoadPin(v any) (bool, error)
-	SavePin(v any) error
-	Path() string
-}
-
 // Pin says which cluster a node belongs to. See package formation for its purpose.
 type Pin struct {
 	Cluster   string            `json:"cluster"` // name of the cluster

@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
@@ -20,7 +21,7 @@ type Disk struct {
 	Log       *raftlog.Log
 	Snapshots *snapshot.Store
 	State     StateStore
-	Pin       PinStore // nil if no pin file is configured
+	Pin       *datadir.PinFile // nil if no pin file is configured
 	Machine   statemachine.Machine
 	Opened    uint64 // result of Machine.Open
 	TornLog   bool   // see [raftlog.Log.Torn]; missing entries then mean damage, not an old copy of the disk

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Room makes writers wait while the disk is full. With a nil Room, writers don't wait.
+// Room makes writers wait while the disk is full. Retry and RetryPastClose may be called
+// on a nil Room, and then don't wait.
 type Room struct {
 	mu      sync.Mutex
 	begun   bool
@@ -34,9 +35,6 @@ func (r *Room) Begin() {
 
 // Active reports whether writers would wait: after Begin and before Close.
 func (r *Room) Active() bool {
-	if r == nil {
-		return false
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.begun && !r.ended
@@ -45,9 +43,6 @@ func (r *Room) Active() bool {
 // Close makes waiting writers try once more and then give up. Writers in RetryPastClose
 // keep waiting. Close may be called more than once.
 func (r *Room) Close() {
-	if r == nil {
-		return
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.ended {
@@ -90,9 +85,6 @@ func (r *Room) retry(write func() error, pastClose bool) error {
 // Full returns the disk-full error that writers are waiting on, or nil if no writer
 // waits. The channel is closed when that changes.
 func (r *Room) Full() (changed <-chan struct{}, cause error) {
-	if r == nil {
-		return nil, nil
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.changed, r.cause
