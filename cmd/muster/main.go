@@ -1,7 +1,8 @@
 // Command muster runs a member of a cluster, or a whole cluster to try things out, and
 // sends requests to running members.
 //
-// Each command has its own file. What they share is in the packages below internal.
+// Each command, or group of small commands, has its own file. What they share is in the
+// packages below internal.
 package main
 
 import (
@@ -152,4 +153,24 @@ func exitCodesTopic() *cobra.Command {
 		text += fmt.Sprintf("\n  %d  %s", code, meaning)
 	}
 	return &cobra.Command{Use: "exit-codes", Short: "List the exit codes, for scripts", Long: text}
+}
+
+// printUsage prints cobra's usage text, with the descriptions of flags wrapped.
+//
+// A usage template could do the same. But if a program executes any template, the linker
+// keeps all exported methods, which adds more than 4 MB to the released binary.
+func printUsage(cmd *cobra.Command) error {
+	out := cmd.OutOrStderr()
+	var buf strings.Builder
+	cmd.SetOut(&buf)
+	defer cmd.SetOut(out)
+	if err := new(cobra.Command).UsageFunc()(cmd); err != nil {
+		return err
+	}
+	text := buf.String()
+	for _, flags := range []*pflag.FlagSet{cmd.LocalFlags(), cmd.InheritedFlags()} {
+		text = strings.Replace(text, flags.FlagUsages(), flags.FlagUsagesWrapped(100), 1)
+	}
+	_, err := io.WriteString(out, text)
+	return err
 }

@@ -16,6 +16,72 @@ import (
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
+func (a *app) putCommand() *cobra.Command {
+	return a.clientCommand(&cobra.Command{
+		Use:   "put KEY VALUE",
+		Short: "Write a key; with - as the value, read it from standard input",
+		Args:  wantArgs(2, 2),
+	}, func(ctx context.Context, s *session, args []string) error {
+		if args[0] == "" {
+			return exit.Usagef("the key is empty")
+		}
+		value := []byte(args[1])
+		if args[1] == "-" {
+			var err error
+			if value, err = io.ReadAll(a.in); err != nil {
+				return fmt.Errorf("read the value from standard input: %w", err)
+			}
+		}
+		// The time spent reading the value does not count towards --timeout.
+		ctx, cancel := s.Timeout(context.WithoutCancel(ctx))
+		defer cancel()
+		conn, err := s.Dial(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		resp, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(args[0]), Value: value})
+		if err != nil {
+			return client.WriteError(err)
+		}
+		revision := resp.GetHeader().GetRevision()
+		return s.print(map[string]int64{"revision": revision}, func(w io.Writer) {
+			fmt.Fprintf(w, "written at revision %d\n", revision)
+		})
+	})
+}
+
+func (a *app) delCommand() *cobra.Command {
+	var prefix bool
+	cmd := a.clientCommand(&cobra.Command{
+		Use:   "del KEY",
+		Short: "Delete a key, or with --prefix all keys that begin with KEY",
+		Args:  wantArgs(1, 1),
+	}, func(ctx context.Context, s *session, args []string) error {
+		if args[0] == "" {
+			return exit.Usagef("the key is empty")
+		}
+		req := &pb.DeleteRangeRequest{Key: []byte(args[0])}
+		if prefix {
+			req.RangeEnd = keyrange.Prefix(req.Key).End()
+		}
+		conn, err := s.Dial(ctx)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		resp, err := pb.NewKVClient(conn).DeleteRange(ctx, req)
+		if err != nil {
+			return client.WriteError(err)
+		}
+		return s.print(map[string]int64{"revision": resp.GetHeader().GetRevision(), "deleted": resp.GetDeleted()}, func(w io.Writer) {
+			fmt.Fprintf(w, "%d deleted\n", resp.GetDeleted())
+		})
+	})
+	cmd.Flags().BoolVar(&prefix, "prefix", false, "delete all keys that begin with KEY")
+	return cmd
+}
+
 // getAnswer is the JSON output of get.
 type getAnswer struct {
 	Revision int64      `json:"revision"` // of the store at the time of the read
