@@ -2,7 +2,6 @@ package muster
 
 import (
 	"context"
-	"net"
 	"slices"
 	"strings"
 
@@ -92,7 +91,7 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 		c.checkPeer(fault, "Config.PeerListen", a, false)
 	}
 	if len(listen) > 0 && c.PeerAdvertise == "" {
-		if a, err := address.Parse(listen[0]); err == nil && unspecified(a.Host) {
+		if a, err := address.Parse(listen[0]); err == nil && address.Unspecified(a.Host) {
 			fault("Config.PeerListen %q means all addresses of this machine; set Config.PeerAdvertise to one that others can reach",
 				c.PeerListen)
 		}
@@ -127,17 +126,12 @@ func checkAddr(fault func(string, ...any), what, s string, reachable bool) addre
 	switch {
 	case err != nil:
 		fault("%s %q %w", what, s, err)
-	case reachable && unspecified(a.Host):
+	case reachable && address.Unspecified(a.Host):
 		fault("%s %q: others can't reach %q; use an address that they can reach", what, s, a.Host)
 	case reachable && a.Port == "0":
 		fault("%s %q: others can't reach port 0", what, s)
 	}
 	return a
-}
-
-func unspecified(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
 }
 
 // isSocket reports whether a client address is a Unix socket.

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/middleware"
@@ -249,7 +250,7 @@ func (c Config) validate() error {
 		return err
 	}
 	host, _, _ := net.SplitHostPort(clients[0].addr)
-	if ip := net.ParseIP(host); c.Advertise == "" && !clients[0].unix && (host == "" || ip != nil && ip.IsUnspecified()) {
+	if c.Advertise == "" && !clients[0].unix && address.Unspecified(host) {
 		return invalid("--listen %q is every address of this machine, and none that could be told to others: "+
 			"say with --advertise where clients reach it", c.Listen)
 	}

@@ -176,7 +176,7 @@ func hosts(endpoints []*endpoint, advertised string) []string {
 	out := []string{"localhost"}
 	for _, a := range addrs {
 		h, _, err := net.SplitHostPort(a)
-		if ip := net.ParseIP(h); err == nil && h != "" && (ip == nil || !ip.IsUnspecified()) && !slices.Contains(out, h) {
+		if err == nil && !address.Unspecified(h) && !slices.Contains(out, h) {
 			out = append(out, h)
 		}
 	}

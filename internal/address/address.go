@@ -70,8 +70,8 @@ func validPort(s string) bool {
 		_, err := net.LookupPort("tcp", s)
 		return err == nil
 	}
-	n, err := strconv.ParseUint(s, 10, 16)
-	return err == nil && n <= 65535
+	_, err := strconv.ParseUint(s, 10, 16)
+	return err == nil
 }
 
 // String returns host:port.
@@ -85,6 +85,9 @@ func (a Address) Lower() Address {
 	}
 	return a
 }
+
+// Unspecified reports whether host stands for all addresses of a machine, as "" and 0.0.0.0 do.
+func Unspecified(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 
 // List splits a list at commas and spaces. It omits empty elements.
 func List(s string) []string {

@@ -53,8 +53,7 @@ func isSocket(u *url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs
 // advertised replaces an unspecified host, such as 0.0.0.0, by an address of this
 // machine: others can't connect to 0.0.0.0, but many manifests advertise it.
 func (t *translator) advertised(flag string, u *url.URL) string {
-	ip := net.ParseIP(u.Hostname())
-	if isSocket(u) || u.Hostname() != "" && (ip == nil || !ip.IsUnspecified()) {
+	if isSocket(u) || !address.Unspecified(u.Hostname()) {
 		return u.Host
 	}
 	addrs, _ := net.InterfaceAddrs() // after an error, the loopback address remains
