@@ -88,7 +88,8 @@ To stop a node that remains a member, send SIGTERM to it instead.`,
 
 // belowFloorFlag adds the flag --below-floor to cmd.
 func belowFloorFlag(cmd *cobra.Command) *bool {
-	return cmd.Flags().Bool("below-floor", false, "remove the member even if fewer voters than the minimum are left; a quorum must be left in any case")
+	return cmd.Flags().Bool("below-floor", false,
+		"remove the member even if fewer voters than the minimum are left; a quorum must be left in any case")
 }
 
 func (a *app) transferCommand() *cobra.Command {

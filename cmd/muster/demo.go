@@ -41,7 +41,8 @@ continues with the same cluster.`,
 		},
 	}
 	cmd.Flags().IntVar(&opt.Members, "members", 3, "number of members")
-	cmd.Flags().StringVar(&opt.Dir, "data-dir", "", "directory for the data of all members (default: a temporary directory, deleted at the end)")
+	cmd.Flags().StringVar(&opt.Dir, "data-dir", "",
+		"directory for the data of all members (default: a temporary directory, deleted at the end)")
 	cmd.Flags().BoolVar(&opt.ExitWhenReady, "exit-after-ready", false, "end when every member is ready, for scripts")
 	return cmd
 }

@@ -40,7 +40,8 @@ func (a *app) adaptToImage(serve, restore *cobra.Command) {
 	run := serve.RunE
 	serve.RunE = func(cmd *cobra.Command, args []string) error {
 		if names := container.EtcdVariables(a.env); len(names) > 0 {
-			return exit.Usagef("`muster serve` does not read %s: remove these variables, or use the command etcd", strings.Join(names, ", "))
+			return exit.Usagef("`muster serve` does not read %s: remove these variables, or use the command etcd",
+				strings.Join(names, ", "))
 		}
 		if _, err := config.Load(cmd.Flags(), a.env); err != nil {
 			return exit.Usagef("%w", err)

@@ -66,8 +66,7 @@ func (a *app) run(args []string) exit.Code {
 func (a *app) printError(err error) {
 	text := withFlagNames(strings.TrimSpace(err.Error()))
 	fmt.Fprintf(a.err, "muster: %s\n", strings.ReplaceAll(text, "\n", "\n        "))
-	var e *exit.Error
-	if errors.As(err, &e) && e.Hint != "" {
+	if e, ok := errors.AsType[*exit.Error](err); ok && e.Hint != "" {
 		fmt.Fprintln(a.err, e.Hint)
 	}
 }
@@ -99,12 +98,16 @@ find each other, form a cluster, and replace members that fail.
 	}{
 		{"Run members:", []*cobra.Command{a.demoCommand(), serve, a.serveEtcdCommand()}},
 		{"Read and write keys:", []*cobra.Command{a.delCommand(), a.getCommand(), a.putCommand()}},
-		{"Inspect the cluster:", []*cobra.Command{a.healthcheckCommand(), a.membersCommand(), a.planCommand(), a.statusCommand(), a.versionCommand(), a.whyCommand()}},
+		{"Inspect the cluster:", []*cobra.Command{
+			a.healthcheckCommand(), a.membersCommand(), a.planCommand(), a.statusCommand(), a.versionCommand(), a.whyCommand(),
+		}},
 		{"Change the cluster:", []*cobra.Command{
 			a.approveCommand(), a.leaveCommand(), a.pauseCommand(), a.policyCommand(),
 			a.promoteCommand(), a.removeCommand(), a.resumeCommand(), a.transferCommand(),
 		}},
-		{"Backup, recovery and migration:", []*cobra.Command{a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand()}},
+		{"Backup, recovery and migration:", []*cobra.Command{
+			a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand(),
+		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, c := range group.commands {
@@ -118,8 +121,8 @@ find each other, form a cluster, and replace members that fail.
 
 // suggestFlag adds the most similar flag to the error about an unknown one.
 func suggestFlag(cmd *cobra.Command, err error) error {
-	var unknown *pflag.NotExistError
-	if !errors.As(err, &unknown) {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
 		return err
 	}
 	var known []string

@@ -33,8 +33,7 @@ func (a *app) membersCommand() *cobra.Command {
 		if st.ClusterID.IsZero() && !s.json() {
 			return explainNode(ctx, s)
 		}
-		list := memberRows(&st)
-		return s.print(list, func(w io.Writer) { printMembers(w, list) })
+		return s.print(memberRows(&st), func(w io.Writer) { printMembers(w, &st) })
 	})
 }
 
@@ -53,21 +52,14 @@ func memberRows(st *cluster.Status) []memberRow {
 	return list
 }
 
-func printMembers(w io.Writer, list []memberRow) {
-	slices.SortStableFunc(list, func(a, b memberRow) int {
-		switch {
-		case a.Announced && b.Announced:
-			return 0
-		case a.Announced:
-			return 1
-		case b.Announced:
-			return -1
-		}
+func printMembers(w io.Writer, st *cluster.Status) {
+	list := memberRows(st)
+	slices.SortStableFunc(list[:len(st.Members)], func(a, b memberRow) int { // announced members stay last
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Replaces, b.Replaces))
 	})
 	byID := map[cluster.NodeID]cluster.Member{}
 	for _, m := range list {
-		byID[m.ID] = cluster.Member{PeerAddr: m.PeerAddr, Replaces: m.Replaces}
+		byID[m.ID] = m.Member
 	}
 	var rows [][]string
 	for _, m := range list {
@@ -80,7 +72,8 @@ func printMembers(w io.Writer, list []memberRow) {
 		} else if m.Alias != 0 && note == "" {
 			note = fmt.Sprintf("was added as %s", m.Alias)
 		}
-		rows = append(rows, []string{m.ID.String(), dash(m.Name), role, dash(strings.Join(m.ClientAddrs(), ",")), m.PeerAddr, dash(m.Zone), note})
+		clients := strings.Join(m.ClientAddrs(), ",")
+		rows = append(rows, []string{m.ID.String(), dash(m.Name), role, dash(clients), m.PeerAddr, dash(m.Zone), note})
 	}
 	table(w, []string{"ID", "NAME", "ROLE", "CLIENTS", "PEERS", "ZONE", ""}, rows)
 }

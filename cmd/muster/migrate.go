@@ -56,13 +56,13 @@ credentials for etcd in their data directories. Repeat the command to replace th
 			hint: "The cluster goes on copying, and etcd is unchanged. Check with `muster migrate status`,\n" +
 				"or give up with `muster migrate abort`.",
 		})
-		if err == nil {
-			err = s.printMigration(st)
+		if err := s.printMigration(st, err); err != nil {
+			return err
 		}
-		if err == nil && (st.Phase == migrationstate.Aborted || st.Difference != "") {
-			err = errors.New(cmp.Or(st.Difference, "another command has aborted the migration"))
+		if st.Phase == migrationstate.Aborted || st.Difference != "" {
+			return errors.New(cmp.Or(st.Difference, "another command has aborted the migration"))
 		}
-		return err
+		return nil
 	})
 }
 
@@ -84,11 +84,7 @@ func (a *app) migrateStatusCommand() *cobra.Command {
 	return a.migrationCommand(&cobra.Command{
 		Use: "status", Short: "Show how far the cluster is behind etcd, and whether both agree", Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		st, err := s.migration().Status(ctx)
-		if err != nil {
-			return err
-		}
-		return s.printMigration(st)
+		return s.printMigration(s.migration().Status(ctx))
 	})
 }
 
@@ -96,7 +92,8 @@ func (a *app) migrateStatusCommand() *cobra.Command {
 // names the old cluster in the help text, and timeout is the default of --wait.
 func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *migrationstate.Switch {
 	o := &migrationstate.Switch{}
-	flags.BoolVar(&o.StopWrites, "stop-writes", false, "make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
+	flags.BoolVar(&o.StopWrites, "stop-writes", false,
+		"make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
 	flags.DurationVar(&o.Quiet, "quiet-period", migration.DefaultQuiet, "time without a write after which the writes count as ended")
 	flags.DurationVar(&o.Timeout, "wait", timeout, "how long to try before giving up")
 	return o
@@ -126,7 +123,8 @@ following. Until then the leader continues, even if you interrupt this command.`
 		Args: noArgs,
 	}
 	options := switchFlags(cmd.Flags(), "etcd", migration.DefaultTimeout)
-	cmd.Flags().DurationVar(&options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace, "time after the switch in which no lease expires, so that clients can move")
+	cmd.Flags().DurationVar(&options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace,
+		"time after the switch in which no lease expires, so that clients can move")
 	return a.migrationCommand(cmd, func(ctx context.Context, s *session, _ []string) error {
 		if err := checkSwitch(options); err != nil {
 			return err
@@ -142,10 +140,7 @@ following. Until then the leader continues, even if you interrupt this command.`
 		}
 		finish := func(ctx context.Context) error { return s.migration().Finish(ctx, *options) }
 		st, err := a.changeMigration(ctx, s, migrationChange{send: finish, done: settled, deadline: deadline, hint: hint})
-		if err != nil {
-			return err
-		}
-		return cmp.Or(s.printMigration(st), finishError(st))
+		return cmp.Or(s.printMigration(st, err), finishError(st))
 	})
 }
 
@@ -175,11 +170,7 @@ To use the members for something else, start them with empty data directories.`,
 		Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
 		hint := "Check with `muster migrate status`.\n" + disarmHint
-		st, err := a.changeMigration(ctx, s, migrationChange{send: s.migration().Abort, done: settled, hint: hint})
-		if err != nil {
-			return err
-		}
-		return s.printMigration(st)
+		return s.printMigration(a.changeMigration(ctx, s, migrationChange{send: s.migration().Abort, done: settled, hint: hint}))
 	})
 }
 

@@ -9,7 +9,11 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 )
 
-func (s *session) printMigration(st migration.Status) error {
+// printMigration prints the status that a request has returned, or returns its error.
+func (s *session) printMigration(st migration.Status, err error) error {
+	if err != nil {
+		return err
+	}
 	return s.print(st, func(w io.Writer) {
 		line := func(show bool, name, format string, args ...any) {
 			if show {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -50,7 +51,9 @@ func (o *output) json() bool { return o.format == "json" }
 // print prints v as JSON, or calls text to print it for people.
 func (o *output) print(v any, text func(io.Writer)) error {
 	if o.json() {
-		return printJSON(o, v)
+		enc := json.NewEncoder(o)
+		enc.SetIndent("", "  ")
+		return enc.Encode(v)
 	}
 	text(o)
 	return nil
@@ -131,20 +134,5 @@ func table(w io.Writer, header []string, rows [][]string) {
 	}
 }
 
-// printJSON prints v with indentation.
-func printJSON(w io.Writer, v any) error {
-	b, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode the result: %w", err)
-	}
-	_, err = fmt.Fprintf(w, "%s\n", b)
-	return err
-}
-
 // dash returns "-" for an empty cell of a table.
-func dash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func dash(s string) string { return cmp.Or(s, "-") }

@@ -68,7 +68,8 @@ func printPlan(w io.Writer, p event.Forecast) {
 
 // strengthText describes how many failures a cluster can survive.
 func strengthText(s event.Strength) string {
-	text := fmt.Sprintf("%s (%d up, quorum %d), %s: ", event.Count(s.Voters, "voter"), s.Active, s.Quorum, event.Count(s.Learners, "learner"))
+	text := fmt.Sprintf("%s (%d up, quorum %d), %s: ",
+		event.Count(s.Voters, "voter"), s.Active, s.Quorum, event.Count(s.Learners, "learner"))
 	switch {
 	case s.Survives < 0:
 		return text + "too few voters are up"

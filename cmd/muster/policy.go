@@ -16,15 +16,17 @@ import (
 // settings maps each key of [cluster.Policy] to texts that describe its meaning and its
 // default.
 var settings = map[string]struct{ meaning, def string }{
-	"target-voters": {"how many voters the cluster should have; an odd number", "5; 3 with fewer than five members, 1 with fewer than three"},
-	"floor":         {"minimum number of voters; no automatic change and no removal may go below it", "the target"},
-	"stability":     {"how long a learner must have responded without interruption before it may vote", "10 heartbeats"},
-	"dead-after":    {"how long a voter must be silent before a standby replaces it", "30s"},
-	"remove-after":  {"how long a replaced member must be silent before it is removed for good", "24h"},
-	"join":          {"which new nodes are added: open for all, or approved; see `muster approve`", "approved with authentication, unless `muster why` says join_open"},
-	"join-expiry":   {"how long a new member may take to respond for the first time before it is removed", "10m"},
-	"leader-zones":  {"preferred zones of the leader, best first, separated by commas", "any"},
-	"paused":        {"why automatic changes are paused", "not paused"},
+	"target-voters": {"how many voters the cluster should have; an odd number",
+		"5; 3 with fewer than five members, 1 with fewer than three"},
+	"floor":        {"minimum number of voters; no automatic change and no removal may go below it", "the target"},
+	"stability":    {"how long a learner must have responded without interruption before it may vote", "10 heartbeats"},
+	"dead-after":   {"how long a voter must be silent before a standby replaces it", "30s"},
+	"remove-after": {"how long a replaced member must be silent before it is removed for good", "24h"},
+	"join": {"which new nodes are added: open for all, or approved; see `muster approve`",
+		"approved with authentication, unless `muster why` says join_open"},
+	"join-expiry":  {"how long a new member may take to respond for the first time before it is removed", "10m"},
+	"leader-zones": {"preferred zones of the leader, best first, separated by commas", "any"},
+	"paused":       {"why automatic changes are paused", "not paused"},
 }
 
 func settingsHelp() string {

@@ -89,7 +89,8 @@ failure, run it again or start the member: both complete the change.`,
 		}
 		return out.print(r, func(w io.Writer) { printReformation(w, &r) })
 	})
-	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false, "use this member although the cluster was re-formed from another one; that one is given up")
+	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
+		"use this member although the cluster was re-formed from another one; that one is given up")
 	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
 	return cmd
@@ -106,7 +107,9 @@ func (a *app) proposeForceNew(dir string) error {
 		return &exit.Error{Code: exit.Data, Err: fmt.Errorf("the cluster can't be re-formed from this member: %s", r.Unfit)}
 	}
 	return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
-		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\nwith the other survivors first. To confirm, add --cluster %s", event.Count(len(r.Members)-1, "other member"), r.LastIndex, r.Cluster))
+		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
+			"with the other survivors first. To confirm, add --cluster %s",
+			event.Count(len(r.Members)-1, "other member"), r.LastIndex, r.Cluster))
 }
 
 func printInspection(w io.Writer, r *muster.Inspection) {
@@ -138,7 +141,9 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		fmt.Fprintf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
 		return
 	}
-	fmt.Fprintf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\nThe first number that differs decides: the member with the higher one has more data.\n", r.Generation, r.LastTerm, r.LastIndex)
+	fmt.Fprintf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
+		r.Generation, r.LastTerm, r.LastIndex)
+	fmt.Fprintln(w, "The first number that differs decides: the member with the higher one has more data.")
 	if r.Role() == cluster.Learner {
 		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")
 	}

@@ -96,7 +96,10 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	var running atomic.Pointer[server.Server]
 	signals, ignoreSignals := a.stopSignals(func() { a.exitLate(running.Load()) })
 	defer ignoreSignals()
-	manager := newNotifier(log)
+	manager, err := systemd.FromEnvironment()
+	if err != nil {
+		log.Warn("can't send all notifications to systemd", "err", err)
+	}
 	responds := func(ctx context.Context) error {
 		if srv := running.Load(); srv != nil {
 			return srv.Alive(ctx)
@@ -131,7 +134,8 @@ func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*ser
 	case errors.Is(err, muster.ErrNoWay):
 		return nil, exit.WithHint(err, "To try muster on this machine, run `muster demo`.")
 	case errors.Is(err, address.ErrInUse):
-		return nil, exit.WithHint(err, "Another program uses this port; perhaps this node is running already. --listen sets the address\nfor clients, --peer-listen the address for other members.")
+		return nil, exit.WithHint(err, "Another program uses this port; perhaps this node is running already. "+
+			"--listen sets the address\nfor clients, --peer-listen the address for other members.")
 	case err != nil:
 		return nil, err
 	}
@@ -176,7 +180,8 @@ func endError(srv *server.Server) error {
 	case err == nil:
 		return errors.New("the node stopped without an error")
 	case errors.Is(err, muster.ErrRemoved):
-		return exit.WithHint(err, "Its data directory can't be used again. To use this machine for a new member, start it with an empty data directory and --join-only.")
+		return exit.WithHint(err, "Its data directory can't be used again. "+
+			"To use this machine for a new member, start it with an empty data directory and --join-only.")
 	}
 	err = fmt.Errorf("the node stopped: %w", err)
 	if why := srv.Why(); errors.Is(err, muster.ErrDisk) && len(why) > 0 {

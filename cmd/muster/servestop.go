@@ -76,7 +76,8 @@ func (a *app) exitLate(srv *server.Server) {
 // lateError returns why a server has not stopped in time.
 func lateError(srv *server.Server) error {
 	if srv == nil {
-		return errors.New("ended by force, because the node was still starting when it was told to stop; its disk may have stalled; nothing was changed")
+		return errors.New("ended by force, because the node was still starting when it was told to stop; " +
+			"its disk may have stalled; nothing was changed")
 	}
 	cause := "the disk is too slow to close the files"
 	for _, r := range srv.Why() {
@@ -84,5 +85,6 @@ func lateError(srv *server.Server) error {
 			cause = r.Text
 		}
 	}
-	return &exit.Error{Code: exit.Disk, Err: fmt.Errorf("ended by force, because the node did not stop within %v: %s; no acknowledged write is lost", stopTime+closeTime, cause)}
+	return &exit.Error{Code: exit.Disk, Err: fmt.Errorf(
+		"ended by force, because the node did not stop within %v: %s; no acknowledged write is lost", stopTime+closeTime, cause)}
 }

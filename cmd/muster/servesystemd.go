@@ -16,16 +16,6 @@ import (
 // statusInterval is how often the status for systemd is updated.
 const statusInterval = time.Second
 
-// newNotifier returns the connection to systemd, or nil if this process is not a service
-// of Type=notify.
-func newNotifier(log *slog.Logger) *systemd.Notifier {
-	n, err := systemd.FromEnvironment()
-	if err != nil {
-		log.Warn("can't send all notifications to systemd", "err", err)
-	}
-	return n
-}
-
 // report logs when srv is ready for clients, and keeps systemd informed about what srv
 // waits for, until ctx ends.
 func report(ctx context.Context, to *systemd.Notifier, srv *server.Server, log *slog.Logger) {

@@ -31,8 +31,7 @@ create a new cluster from it.`,
 }
 
 func (a *app) snapshotSaveCommand() *cobra.Command {
-	var cmd *cobra.Command
-	cmd = a.clientCommand(&cobra.Command{
+	return a.clientCommand(&cobra.Command{
 		Use:   "save FILE",
 		Short: "Save a snapshot of a running member to a new file",
 		Long: `Save a snapshot of a running member to FILE, which must not exist. The snapshot has
@@ -44,7 +43,7 @@ of all keys and values.`,
 		Args: wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
 		start := time.Now()
-		n, err := a.saveSnapshot(cmd.Context(), ctx, s, args[0])
+		n, err := a.saveSnapshot(context.WithoutCancel(ctx), s, args[0])
 		if err != nil {
 			return err
 		}
@@ -52,15 +51,14 @@ of all keys and values.`,
 			fmt.Fprintf(w, "saved %s: %s in %s, checksum verified\n", args[0], event.Bytes(n), time.Since(start).Round(time.Millisecond))
 		})
 	})
-	return cmd
 }
 
-// saveSnapshot saves a snapshot to a file. dialCtx limits only the time to connect.
-func (a *app) saveSnapshot(ctx, dialCtx context.Context, s *session, file string) (n int64, err error) {
+// saveSnapshot saves a snapshot to a file. The flag --timeout limits only the time to connect.
+func (a *app) saveSnapshot(ctx context.Context, s *session, file string) (n int64, err error) {
 	if _, err := os.Lstat(file); err == nil {
 		return 0, exit.Usagef("%s exists already; choose another name", file)
 	}
-	conn, err := s.Dial(dialCtx)
+	conn, err := s.Dial(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -78,6 +76,7 @@ func (a *app) saveSnapshot(ctx, dialCtx context.Context, s *session, file string
 	if err != nil {
 		return n, client.ReadError(err)
 	}
+	// The file gets its name only now, so that an incomplete one is never taken for a backup.
 	if err := os.Rename(part, file); err != nil {
 		return n, err
 	}

@@ -132,7 +132,7 @@ func (o *operator) remove(name, who string) {
 }
 
 func (o *operator) members(name string) {
-	printMembers(&o.out, memberRows(o.at(name, "members").Status()))
+	printMembers(&o.out, o.at(name, "members").Status())
 }
 
 func (o *operator) policy(name, line string, settings map[string]string) {

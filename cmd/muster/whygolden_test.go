@@ -121,7 +121,7 @@ func whyScreen(t *testing.T, a admin.WhyAnswer) string {
 	tidy(&a)
 	printWhy(&b, endpoint, a)
 	fmt.Fprintf(&b, "\n$ muster why --endpoint %s --output json\n", endpoint)
-	if err := printJSON(&b, a); err != nil {
+	if err := (&output{&b, "json"}).print(a, nil); err != nil {
 		t.Fatal(err)
 	}
 	return b.String()

@@ -49,7 +49,8 @@ type Client struct {
 func New(flags *pflag.FlagSet) *Client {
 	c := &Client{}
 	c.Do = c.do
-	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"}, "client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
+	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"},
+		"client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
 	flags.StringVar(&c.User, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
 	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
 	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response")
@@ -64,7 +65,8 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 		return exit.Usagef("%w", err)
 	}
 	var err error
-	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint or MUSTER_ENDPOINT", c.certificates.given() && !c.ExplicitTLS); err != nil {
+	secure := c.certificates.given() && !c.ExplicitTLS
+	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint or MUSTER_ENDPOINT", secure); err != nil {
 		return err
 	}
 	if c.timeout <= 0 {
@@ -149,7 +151,8 @@ func (c *Client) firstReachable(request func(endpoint string) error) error {
 		}
 		errs = append(errs, err)
 	}
-	return exit.WithHint(errors.Join(errs...), "Check that the member is running and that this is its client address (--listen of `muster serve`).\nUse --endpoint HOST:PORT to name another member.")
+	return exit.WithHint(errors.Join(errs...), "Check that the member is running and that this is its client address "+
+		"(--listen of `muster serve`).\nUse --endpoint HOST:PORT to name another member.")
 }
 
 // unreachableError reports that connecting to an endpoint failed, so the request was not
@@ -161,8 +164,7 @@ type unreachableError struct {
 
 func (e *unreachableError) Error() string {
 	err := e.err
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err // without the address
 	}
 	return fmt.Sprintf("can't connect to a member at %s: %v", e.endpoint, err)
@@ -174,15 +176,13 @@ func (e *unreachableError) Unwrap() error { return e.err }
 // the user. If a request other than GET may have reached the member, the error says that
 // the outcome is unknown.
 func requestError(method, endpoint string, err error) error {
-	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "dial" {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return &unreachableError{endpoint, op}
 	}
 	if err := explainTLS(endpoint, err); err != nil {
 		return err
 	}
-	var inURL *url.Error
-	if errors.As(err, &inURL) {
+	if inURL, ok := errors.AsType[*url.Error](err); ok {
 		err = inURL.Err // without the URL
 	}
 	if method == http.MethodGet {

@@ -57,7 +57,8 @@ func (e *Etcd) Cluster(c *Client) (migrationstate.Cluster, error) {
 func (c *Client) Cluster() (migrationstate.Cluster, error) {
 	out := migrationstate.Cluster{Endpoints: c.Endpoints}
 	out.User, out.Password, out.Insecure = c.User, c.Password, c.certificates.insecure
-	for content, path := range map[*string]string{&out.CA: c.certificates.ca, &out.Cert: c.certificates.cert, &out.Key: c.certificates.key} {
+	files := c.certificates
+	for content, path := range map[*string]string{&out.CA: files.ca, &out.Cert: files.cert, &out.Key: files.key} {
 		if path != "" {
 			b, err := certs.ReadFile(path)
 			if err != nil {

@@ -41,7 +41,8 @@ func (c *Client) login(in io.Reader, prompt io.Writer) error {
 	}
 	terminal, ok := in.(*os.File)
 	if !ok || !term.IsTerminal(int(terminal.Fd())) {
-		return exit.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; set MUSTER_USER=NAME:PASSWORD", c.User)
+		return exit.Usagef("--user %s: the password is missing, and there is no terminal to ask for it; "+
+			"set MUSTER_USER=NAME:PASSWORD", c.User)
 	}
 	fmt.Fprintf(prompt, "Password of %s: ", c.User)
 	b, err := term.ReadPassword(int(terminal.Fd()))
@@ -89,7 +90,8 @@ func (c *Client) Dial(ctx context.Context) (conn *grpc.ClientConn, err error) {
 }
 
 // repeat is an interceptor that repeats a request while the member is not ready for it.
-func repeat(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func repeat(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn,
+	invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	for {
 		err := invoke(ctx, method, req, reply, conn, opts...)
 		if s := status.Convert(err); s.Code() != codes.Unavailable || !failed(s) || wait.Sleep(ctx, retryInterval) != nil {
@@ -177,7 +179,8 @@ func failed(s *status.Status) bool {
 	case codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
 		return false
 	case codes.Unavailable:
-		return strings.HasPrefix(s.Message(), "muster: ") || s.Message() == "etcdserver: no leader" || s.Message() == "etcdserver: server stopped"
+		text := s.Message()
+		return strings.HasPrefix(text, "muster: ") || text == "etcdserver: no leader" || text == "etcdserver: server stopped"
 	}
 	return true
 }

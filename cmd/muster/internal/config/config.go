@@ -216,8 +216,7 @@ func oneLine(f *pflag.Flag, value string) string {
 
 // ValueError strips pflag's "invalid argument for flag" prefix from err.
 func ValueError(err error) error {
-	var invalid *pflag.InvalidValueError
-	if errors.As(err, &invalid) && invalid.Unwrap() != nil {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && invalid.Unwrap() != nil {
 		return invalid.Unwrap()
 	}
 	return err

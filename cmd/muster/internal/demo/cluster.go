@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -91,19 +92,16 @@ func (c *demoCluster) start(ctx context.Context, m *member) error {
 	return nil
 }
 
-// stop sets the member's displayed state and calls the function end to stop its server. If
-// the member is not running, stop does nothing and returns false.
-func (m *member) stop(state string, end func(*server.Server) error) (running bool, err error) {
+// detach sets the member's displayed state and returns its server, which the caller must stop.
+// If the member is not running, detach does nothing and returns nil.
+func (m *member) detach(state string) *server.Server {
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	srv := m.srv
 	if srv != nil {
 		m.srv, m.state = nil, state
 	}
-	m.mu.Unlock()
-	if srv == nil {
-		return false, nil
-	}
-	return true, end(srv)
+	return srv
 }
 
 // command executes a line that the user typed, and returns the text to print.
@@ -113,32 +111,27 @@ func (c *demoCluster) command(ctx context.Context, line string) string {
 	if state == "" || name == "" {
 		return fmt.Sprintf("unknown command %q; the commands are kill NAME, stop NAME, start NAME, status and quit", line)
 	}
-	for _, m := range c.members {
-		if m.Name != strings.TrimSpace(name) {
-			continue
-		}
-		running, err := true, error(nil)
-		switch action {
-		case "start":
-			err = c.start(ctx, m)
-		case "stop":
-			running, err = m.stop(state, func(srv *server.Server) error {
-				ctx, cancel := context.WithTimeout(ctx, stopTime)
-				defer cancel()
-				return srv.Stop(ctx)
-			})
-		case "kill":
-			running, err = m.stop(state, (*server.Server).Close)
-		}
-		switch {
-		case err != nil:
-			return err.Error()
-		case !running:
-			return m.Name + " is not running"
-		}
-		return m.Name + " was " + state
+	i := slices.IndexFunc(c.members, func(m *member) bool { return m.Name == strings.TrimSpace(name) })
+	if i < 0 {
+		return fmt.Sprintf("there is no member %q", name)
 	}
-	return fmt.Sprintf("there is no member %q", name)
+	m := c.members[i]
+	var err error
+	if action == "start" {
+		err = c.start(ctx, m)
+	} else if srv := m.detach(state); srv == nil {
+		return m.Name + " is not running"
+	} else if action == "kill" {
+		err = srv.Close()
+	} else {
+		ctx, cancel := context.WithTimeout(ctx, stopTime)
+		defer cancel()
+		err = srv.Stop(ctx)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return m.Name + " was " + state
 }
 
 // close ends all members at once, without a transfer of leadership.
@@ -146,7 +139,9 @@ func (c *demoCluster) close() error {
 	errs := make([]error, len(c.members))
 	var group sync.WaitGroup
 	for i, m := range c.members {
-		group.Go(func() { _, errs[i] = m.stop("stopped", (*server.Server).Close) })
+		if srv := m.detach("stopped"); srv != nil {
+			group.Go(func() { errs[i] = srv.Close() })
+		}
 	}
 	group.Wait()
 	c.ports.Release()

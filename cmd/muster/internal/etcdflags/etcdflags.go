@@ -23,7 +23,7 @@ import (
 // ErrHelp and ErrVersion are returned by [Parse] if the command line asks for the help text
 // or the version.
 var (
-	ErrHelp    = errors.New("help requested")
+	ErrHelp    = flag.ErrHelp
 	ErrVersion = errors.New("version requested")
 )
 
@@ -60,15 +60,18 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	for _, name := range Names() {
-		set.Var(value{t, name}, name, "")
-		set.Var(value{t, name}, "experimental-"+name, "")
+		define := set.Func
+		if t.isBool(name) {
+			define = set.BoolFunc
+		}
+		store := func(v string) error { t.given[name] = v; return nil }
+		define(name, "", store)
+		define("experimental-"+name, "", store)
 	}
 	file := set.String("config-file", env["ETCD_CONFIG_FILE"], "")
 	version := set.Bool("version", false, "")
 	err := set.Parse(args)
 	switch {
-	case errors.Is(err, flag.ErrHelp):
-		return nil, ErrHelp
 	case err != nil:
 		return nil, fmt.Errorf("--etcd-flags: %w", err)
 	case *version:
@@ -95,22 +98,12 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	return &t.Result, errors.Join(t.errs...)
 }
 
-// value stores the value of a flag on the command line. It implements flag.Value.
-type value struct {
-	t    *translator
-	name string
-}
-
-func (v value) Set(s string) error { v.t.given[v.name] = s; return nil }
-
-func (v value) String() string { return "" }
-
-// IsBoolFlag reports whether the flag may be given without a value.
-func (v value) IsBoolFlag() bool {
-	if flag, _ := equivalent(v.name); flag != "" && v.name != "feature-gates" {
-		return v.t.serve.Lookup(flag).Value.Type() == "bool"
+// isBool reports whether the named flag of etcd may be given without a value.
+func (t *translator) isBool(name string) bool {
+	if flag, _ := equivalent(name); flag != "" && name != "feature-gates" {
+		return t.serve.Lookup(flag).Value.Type() == "bool"
 	}
-	return slices.Contains(ignoredBools, v.name) || v.name == "force-new-cluster"
+	return slices.Contains(ignoredBools, name) || name == "force-new-cluster"
 }
 
 // environment reads the variables ETCD_... for flags that are not on the command line.

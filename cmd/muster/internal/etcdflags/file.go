@@ -1,6 +1,7 @@
 package etcdflags
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -64,10 +65,7 @@ func (f *file) section(name string, n *yaml.Node) {
 			f.section(path, v)
 			continue
 		}
-		flag := otherNames[path]
-		if flag == "" {
-			flag = sections[name] + strings.TrimPrefix(strings.ToLower(key.Value), "experimental-")
-		}
+		flag := cmp.Or(otherNames[path], sections[name]+strings.TrimPrefix(strings.ToLower(key.Value), "experimental-"))
 		text, ok := config.Scalar(v)
 		switch {
 		case key.Tag == "!!merge":
@@ -81,7 +79,7 @@ func (f *file) section(name string, n *yaml.Node) {
 		case !ok:
 			f.fail(v, "%s: want a value or a list of values", path)
 		case v.Tag != "!!null":
-			if (value{f.translator, flag}).IsBoolFlag() {
+			if f.isBool(flag) {
 				text = config.NormalizeBool(text)
 			}
 			f.given[flag] = text // as in etcd, the last of several values counts

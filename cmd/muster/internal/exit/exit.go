@@ -31,8 +31,9 @@ var Meanings = []string{
 	Usage:   "a flag, argument or setting is wrong",
 	Removed: "this node was removed from its cluster for good; to use the machine again, start a new node with an empty data directory",
 	Unknown: "the outcome is unknown: no response arrived in time, and the change may have been made; check before you repeat it",
-	Data:    "the data directory or the pin file was refused: it is damaged, in use, an old copy, or belongs to another node or cluster; nothing in it was changed",
-	Disk:    "the disk failed, or was full at the start; the node stopped, and no acknowledged write is lost",
+	Data: "the data directory or the pin file was refused: it is damaged, in use, an old copy, " +
+		"or belongs to another node or cluster; nothing in it was changed",
+	Disk: "the disk failed, or was full at the start; the node stopped, and no acknowledged write is lost",
 }
 
 // Error is an error with an exit code, and perhaps a hint about what to do next.

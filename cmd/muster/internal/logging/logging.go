@@ -36,8 +36,8 @@ func New(w io.Writer, level, format string) (*slog.Logger, error) {
 //
 //	2026-01-02 15:04:05.678 INFO  n2 leads in term 3 node=n1 term=3
 type textHandler struct {
-	out   *output
-	attrs slog.Handler // writes attributes to out.line
+	out          *output
+	slog.Handler // writes attributes to out.line
 }
 
 // output is shared by a handler and those that WithAttrs and WithGroup derive from it.
@@ -58,11 +58,6 @@ func withoutHeader(groups []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// Enabled implements slog.Handler.
-func (h *textHandler) Enabled(ctx context.Context, l slog.Level) bool {
-	return h.attrs.Enabled(ctx, l)
-}
-
 // Handle implements slog.Handler.
 func (h *textHandler) Handle(ctx context.Context, r slog.Record) error {
 	h.out.mu.Lock()
@@ -71,7 +66,7 @@ func (h *textHandler) Handle(ctx context.Context, r slog.Record) error {
 	line.Reset()
 	fmt.Fprintf(line, "%s %-5s %s ", r.Time.Format("2006-01-02 15:04:05.000"), r.Level, r.Message)
 	r.Time = time.Time{} // written above
-	if err := h.attrs.Handle(ctx, r); err != nil {
+	if err := h.Handler.Handle(ctx, r); err != nil {
 		return err
 	}
 	_, err := h.out.w.Write(append(bytes.TrimRight(line.Bytes(), " \n"), '\n'))
@@ -80,12 +75,12 @@ func (h *textHandler) Handle(ctx context.Context, r slog.Record) error {
 
 // WithAttrs implements slog.Handler.
 func (h *textHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &textHandler{h.out, h.attrs.WithAttrs(attrs)}
+	return &textHandler{h.out, h.Handler.WithAttrs(attrs)}
 }
 
 // WithGroup implements slog.Handler.
 func (h *textHandler) WithGroup(name string) slog.Handler {
-	return &textHandler{h.out, h.attrs.WithGroup(name)}
+	return &textHandler{h.out, h.Handler.WithGroup(name)}
 }
 
 // Open returns a writer to all outputs: "stderr", "stdout", and files, to which it

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"strconv"
@@ -51,15 +52,12 @@ func FromEnvironment() (*Notifier, error) {
 		return n, nil
 	}
 	us, err := strconv.ParseInt(usec, 10, 64)
-	if err != nil || us <= 0 || us > int64(maxWatchdog/time.Microsecond) {
+	if err != nil || us <= 0 || us > math.MaxInt64/int64(time.Microsecond) {
 		return n, fmt.Errorf("%s=%s: want a positive number of microseconds", watchdogVar, usec)
 	}
 	n.watchdog = time.Duration(us) * time.Microsecond
 	return n, nil
 }
-
-// maxWatchdog is the largest time.Duration.
-const maxWatchdog = 1<<63 - 1
 
 // Ready reports that the service has started.
 func (n *Notifier) Ready(status string) error { return n.send("READY=1", statusLine(status)) }
