@@ -65,7 +65,7 @@ func testString(t *testing.T, s Subject) {
 }
 
 func testFinds(t *testing.T, s Subject) {
-	r := start(t, s)
+	r := start(t.Context(), t, s)
 	r.untilFound(s.Want)
 	r.end()
 }
@@ -74,7 +74,7 @@ func testFinds(t *testing.T, s Subject) {
 // lookup.
 func testEnds(t *testing.T, s Subject) {
 	for _, after := range []time.Duration{0, time.Millisecond, 20 * time.Millisecond, 300 * time.Millisecond} {
-		r := start(t, s)
+		r := start(t.Context(), t, s)
 		time.Sleep(after) // any time will do
 		r.end()
 	}
@@ -83,16 +83,21 @@ func testEnds(t *testing.T, s Subject) {
 func testEndsAtOnce(t *testing.T, s Subject) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	startIn(t, s, ctx).end()
+	start(ctx, t, s).end()
 }
 
 func testGoesOn(t *testing.T, s Subject) {
 	if s.Break == nil {
 		t.Skip("this source can't fail")
 	}
-	r := start(t, s)
+	r := start(t.Context(), t, s)
 	r.untilFound(s.Want)
-	r.breakAndMend(s)
+	r.mu.Lock()
+	before := r.errs
+	r.mu.Unlock()
+	s.Break()
+	r.until("want an error from the broken source", func() bool { return r.errs > before })
+	r.mend(s)
 	r.end()
 }
 
@@ -101,7 +106,7 @@ func testBeginsBroken(t *testing.T, s Subject) {
 		t.Skip("this source can't fail")
 	}
 	s.Break()
-	r := start(t, s)
+	r := start(t.Context(), t, s)
 	r.until("want an error from the broken source", func() bool { return r.errs > 0 })
 	r.mend(s)
 	r.end()
@@ -110,7 +115,7 @@ func testBeginsBroken(t *testing.T, s Subject) {
 // testTwice calls Find again, as a node does that is restarted in the same process.
 func testTwice(t *testing.T, s Subject) {
 	for range 2 {
-		r := start(t, s)
+		r := start(t.Context(), t, s)
 		r.untilFound(s.Want)
 		r.end()
 	}

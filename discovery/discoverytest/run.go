@@ -2,6 +2,7 @@ package discoverytest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -34,24 +35,16 @@ type run struct {
 
 var runs atomic.Int64
 
-// start calls Find with a context that ends with the run.
-func start(t *testing.T, s Subject) *run {
+// start calls Find with a context that ends with ctx or with the run.
+func start(ctx context.Context, t *testing.T, s Subject) *run {
 	t.Helper()
-	return startIn(t, s, context.Background())
-}
-
-func startIn(t *testing.T, s Subject, ctx context.Context) *run {
-	t.Helper()
-	if s.Self == "" {
-		s.Self = "127.0.0.1:2380"
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	r := &run{t: t, cancel: cancel, done: make(chan struct{}), mark: fmt.Sprintf("find-%d", runs.Add(1)), changed: make(chan struct{})}
 	// New goroutines inherit the label, so leaked ones can be found by it.
 	go pprof.Do(ctx, pprof.Labels("discoverytest", r.mark), func(ctx context.Context) {
 		defer close(r.done)
 		defer r.returned.Store(true)
-		s.Provider.Find(ctx, s.Self, r.report)
+		s.Provider.Find(ctx, cmp.Or(s.Self, "127.0.0.1:2380"), r.report)
 	})
 	t.Cleanup(func() { cancel(); <-r.done })
 	return r
@@ -132,18 +125,6 @@ func (r *run) untilFound(want []string) {
 		missing := slices.ContainsFunc(want, func(w string) bool { return !slices.Contains(r.found, w) })
 		return r.reports > 0 && !missing
 	})
-}
-
-// breakAndMend makes the provider's source of addresses fail and then recover while Find
-// runs.
-func (r *run) breakAndMend(s Subject) {
-	r.t.Helper()
-	r.mu.Lock()
-	before := r.errs
-	r.mu.Unlock()
-	s.Break()
-	r.until("want an error from the broken source", func() bool { return r.errs > before })
-	r.mend(s)
 }
 
 // mend repairs the provider's source of addresses, and waits for a new report with all

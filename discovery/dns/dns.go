@@ -9,6 +9,7 @@
 package dns
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,12 +91,7 @@ func (p *Provider) String() string {
 	return "dns " + net.JoinHostPort(p.Name, strconv.Itoa(int(p.port())))
 }
 
-func (p *Provider) port() uint16 {
-	if p.Port == 0 {
-		return DefaultPort
-	}
-	return p.Port
-}
+func (p *Provider) port() uint16 { return cmp.Or(p.Port, DefaultPort) }
 
 func (p *Provider) service() string {
 	if strings.HasPrefix(p.Name, "_") {
@@ -110,7 +106,7 @@ func (p *Provider) hosts(ctx context.Context, r Resolver) ([]string, error) {
 	for i, ip := range ips {
 		addrs[i] = netip.AddrPortFrom(ip.Unmap(), p.port()).String()
 	}
-	return addrs, p.explain(err)
+	return addrs, explain(err)
 }
 
 // services returns host:port for each SRV record. It does not resolve the hosts, because
@@ -125,12 +121,11 @@ func (p *Provider) services(ctx context.Context, r Resolver) ([]string, error) {
 		}
 		addrs = append(addrs, net.JoinHostPort(host, strconv.Itoa(int(rec.Port))))
 	}
-	return addrs, p.explain(err)
+	return addrs, explain(err)
 }
 
-func (p *Provider) explain(err error) error {
-	var dnsErr *net.DNSError
-	if !errors.As(err, &dnsErr) || !dnsErr.IsNotFound {
+func explain(err error) error {
+	if dnsErr, ok := errors.AsType[*net.DNSError](err); !ok || !dnsErr.IsNotFound {
 		return err
 	}
 	return fmt.Errorf("%w; the lookup will be retried. In Kubernetes, set publishNotReadyAddresses on the headless service: "+

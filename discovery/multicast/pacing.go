@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/discovery/internal/look"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 const (
@@ -20,36 +21,29 @@ const (
 // ask returns the time at which it sent the query, or the zero time if it could not.
 func repeat(ctx context.Context, pace look.Pace, changed func() bool, ask func() time.Time) {
 	for ctx.Err() == nil {
-		wait(ctx, time.Now().Add(20*time.Millisecond+rand.N(100*time.Millisecond)), nil)
+		_ = wait.Sleep(ctx, 20*time.Millisecond+rand.N(100*time.Millisecond))
 		pause, retry := pace.Min, pace.Min
 		for again := false; ctx.Err() == nil && !again; {
 			asked := ask()
 			if asked.IsZero() {
-				again = wait(ctx, time.Now().Add(retry), changed)
+				again = changesBefore(ctx, time.Now().Add(retry), changed)
 				retry = min(2*retry, pace.Max, maxRetry)
 				continue
 			}
 			// Wait a little longer, because the system may have delayed the packet.
-			again = wait(ctx, asked.Add(pause+pause/20), changed)
+			again = changesBefore(ctx, asked.Add(pause+pause/20), changed)
 			pause = min(2*time.Since(asked), pace.Max)
 		}
 	}
 }
 
-// wait sleeps until the given time or until ctx ends. Meanwhile it polls the callback, if
-// not nil, and returns true as soon as the callback does.
-func wait(ctx context.Context, until time.Time, changed func() bool) bool {
-	for {
-		left := time.Until(until)
-		if left <= 0 || ctx.Err() != nil {
-			return false
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(min(left, linksInterval)):
-		}
-		if changed != nil && ctx.Err() == nil && changed() {
+// changesBefore sleeps until the given time or until ctx ends. Meanwhile it polls changed, and
+// returns true as soon as changed does.
+func changesBefore(ctx context.Context, until time.Time, changed func() bool) bool {
+	for time.Now().Before(until) && ctx.Err() == nil {
+		if wait.Sleep(ctx, min(time.Until(until), linksInterval)) == nil && changed() {
 			return true
 		}
 	}
+	return false
 }

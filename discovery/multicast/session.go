@@ -80,9 +80,10 @@ func (s *session) query(ctx context.Context, progress func([]string)) ([]string,
 	if heardSelf {
 		s.unheard = 0
 	} else if s.unheard++; s.unheard >= maxUnheard {
-		err := s.unheardError()
 		s.close() // new sockets may help
-		return found, asked, err
+		return found, asked, fmt.Errorf(
+			"multicast: this node did not hear its own announcement on %v in %v: multicast seems to be blocked; "+
+				"allow UDP port 5353 and the groups 224.0.0.251 and ff02::fb in the firewall, or find peers another way", s.on, s.listen)
 	}
 	return found, asked, nil
 }
@@ -100,13 +101,6 @@ func text(i mdns.ServiceInstance, key string) string {
 // maxUnheard is how many queries in a row may miss this node's own announcement before
 // Find reports an error. One miss may be just a lost packet.
 const maxUnheard = 2
-
-// unheardError returns the error to report when this node doesn't receive its own
-// announcements, which suggests that multicast doesn't work.
-func (s *session) unheardError() error {
-	return fmt.Errorf("multicast: this node did not hear its own announcement on %v in %v: multicast seems to be blocked; "+
-		"allow UDP port 5353 and the groups 224.0.0.251 and ff02::fb in the firewall, or find peers another way", s.on, s.listen)
-}
 
 // changed reports whether the network interfaces have changed since the last query.
 func (s *session) changed() bool {

@@ -32,30 +32,23 @@ func Parse(spec, cluster string) (discovery.Provider, error) {
 
 func parse(spec, cluster string) (discovery.Provider, error) {
 	kind, rest, colon := strings.Cut(spec, ":")
-	if kind == "multicast" {
-		if colon {
-			return nil, errors.New("multicast takes no argument")
-		}
-		if cluster == "" {
-			return nil, errors.New("multicast needs the name of the cluster")
-		}
+	switch {
+	case kind == "multicast" && colon:
+		return nil, errors.New("multicast takes no argument")
+	case kind == "multicast" && cluster == "":
+		return nil, errors.New("multicast needs the name of the cluster")
+	case kind == "multicast":
 		return &multicast.Provider{Cluster: cluster}, nil
-	}
-	var newProvider func(string) (discovery.Provider, error)
-	switch kind {
-	case "dns":
-		newProvider = parseDNS
-	case "srv":
-		newProvider = parseSRV
-	case "file":
-		newProvider = func(path string) (discovery.Provider, error) { return &file.Provider{Path: path}, nil }
-	default:
+	case kind != "dns" && kind != "srv" && kind != "file":
 		return nil, fmt.Errorf("unknown kind %q", kind)
-	}
-	if rest == "" {
+	case rest == "":
 		return nil, fmt.Errorf("the argument after %s: is missing", kind)
+	case kind == "srv":
+		return &dns.Provider{Name: rest, SRV: true}, checkName(rest)
+	case kind == "file":
+		return &file.Provider{Path: rest}, nil
 	}
-	return newProvider(rest)
+	return parseDNS(rest)
 }
 
 func parseDNS(rest string) (discovery.Provider, error) {
@@ -69,10 +62,6 @@ func parseDNS(rest string) (discovery.Provider, error) {
 		p.Port = port
 	}
 	return p, checkName(name)
-}
-
-func parseSRV(rest string) (discovery.Provider, error) {
-	return &dns.Provider{Name: rest, SRV: true}, checkName(rest)
 }
 
 // checkName returns an error if name can't be a domain name.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strconv"
 	"time"
@@ -103,7 +102,7 @@ func (f Result) Report(report Report) {
 
 // Equal reports whether f and g have the same addresses and the same error text.
 func (f Result) Equal(g Result) bool {
-	return f.similar(g) && text(f.err) == text(g.err)
+	return f.similar(g) && (f.err == nil || f.err.Error() == g.err.Error())
 }
 
 // similar reports whether f and g have the same addresses, and both or neither have an error. It
@@ -112,20 +111,13 @@ func (f Result) similar(g Result) bool {
 	return f.valid == g.valid && slices.Equal(f.addrs, g.addrs) && (f.err == nil) == (g.err == nil)
 }
 
-func text(err error) string {
-	if err == nil {
-		return ""
-	}
-	return err.Error()
-}
-
 // Addr returns the address of a peer as host:port. It accepts the forms of package address.
 func Addr(written string) (string, error) {
 	a, err := address.Parse(written)
 	if err != nil {
 		return "", fmt.Errorf("%q %w", written, err)
 	}
-	if ip := net.ParseIP(a.Host); a.Host == "" || ip != nil && ip.IsUnspecified() {
+	if address.Unspecified(a.Host) {
 		return "", fmt.Errorf("%q names no host that can be reached", written)
 	}
 	if _, err := Port(a.Port); err != nil {
