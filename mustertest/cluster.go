@@ -69,9 +69,8 @@ func New(t testing.TB, opt Options) *Cluster {
 // cleanup closes all running members. It reports an error if two journals
 // differ.
 func (c *Cluster) cleanup() {
-	names := c.Running()
 	var wg sync.WaitGroup
-	for _, name := range names {
+	for _, name := range c.Running() {
 		wg.Go(func() {
 			if err := c.Member(name).Close(); err != nil {
 				c.t.Errorf("close %s: %v", name, err)
@@ -181,10 +180,7 @@ func (c *Cluster) Stop(ctx context.Context, names ...string) {
 // them during the shutdown.
 func (c *Cluster) Crash(names ...string) {
 	c.t.Helper()
-	if len(names) == 0 {
-		names = c.Running()
-	}
-	for _, name := range names {
+	for _, name := range c.orRunning(names) {
 		c.net.Down(name)
 	}
 	c.end(names, func(m *Member) error { return m.Close() })
@@ -194,9 +190,7 @@ func (c *Cluster) Crash(names ...string) {
 // again.
 func (c *Cluster) Restart(names ...string) {
 	c.t.Helper()
-	if len(names) == 0 {
-		names = c.Running()
-	}
+	names = c.orRunning(names)
 	if up := slices.DeleteFunc(slices.Clone(names), func(n string) bool { return !c.runs(n) }); len(up) > 0 {
 		c.Crash(up...)
 	}
@@ -243,10 +237,7 @@ func (c *Cluster) Restore(name, image string) {
 
 func (c *Cluster) end(names []string, how func(*Member) error) {
 	c.t.Helper()
-	if len(names) == 0 {
-		names = c.Running()
-	}
-	for _, name := range names {
+	for _, name := range c.orRunning(names) {
 		c.mu.Lock()
 		m, ran := c.members[name], c.running[name]
 		delete(c.running, name)
@@ -258,6 +249,14 @@ func (c *Cluster) end(names []string, how func(*Member) error) {
 			c.t.Errorf("stop %s: %v", name, err)
 		}
 	}
+}
+
+// orRunning returns names, or the running members if names is empty.
+func (c *Cluster) orRunning(names []string) []string {
+	if len(names) == 0 {
+		return c.Running()
+	}
+	return names
 }
 
 func (c *Cluster) runs(name string) bool {

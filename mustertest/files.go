@@ -35,9 +35,8 @@ func unchanged(dir string, before map[string][]byte) error {
 	if err != nil {
 		return err
 	}
-	if !slices.Equal(slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after))) {
-		return fmt.Errorf("files of the checkpoint were added or removed: %v, then %v",
-			slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
+	if old, now := slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)); !slices.Equal(old, now) {
+		return fmt.Errorf("files of the checkpoint were added or removed: %v, then %v", old, now)
 	}
 	for name := range before {
 		if !bytes.Equal(before[name], after[name]) {

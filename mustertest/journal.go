@@ -67,26 +67,22 @@ func (j *Journal) Count(command string) int {
 func (j *Journal) Open(dir string) (uint64, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	err := j.openLocked(filepath.Join(dir, journalFile))
-	return j.through, err
-}
-
-func (j *Journal) openLocked(name string) error {
+	name := filepath.Join(dir, journalFile)
 	b, err := os.ReadFile(name)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("open journal: %w", err)
+		return 0, fmt.Errorf("open journal: %w", err)
 	}
 	whole := bytes.LastIndexByte(b, '\n') + 1
 	if err := j.readLocked(b[:whole]); err != nil {
-		return fmt.Errorf("open journal %s: %w", name, err)
+		return 0, fmt.Errorf("open journal %s: %w", name, err)
 	}
 	if j.file, err = os.OpenFile(name, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600); err != nil {
-		return fmt.Errorf("open journal: %w", err)
+		return 0, fmt.Errorf("open journal: %w", err)
 	}
 	if err := j.file.Truncate(int64(whole)); err != nil {
-		return fmt.Errorf("open journal: %w", errors.Join(err, j.file.Close()))
+		return 0, fmt.Errorf("open journal: %w", errors.Join(err, j.file.Close()))
 	}
-	return nil
+	return j.through, nil
 }
 
 // readLocked replaces the state by the one in b, which must consist of complete

@@ -3,6 +3,7 @@ package mustertest
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -41,12 +42,9 @@ func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFun
 // requests.
 func (c *Cluster) Ready(ctx context.Context, names ...string) {
 	c.t.Helper()
-	if len(names) == 0 {
-		names = c.Running()
-	}
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	for _, name := range names {
+	for _, name := range c.orRunning(names) {
 		if err := c.Member(name).Ready(ctx); err != nil {
 			c.t.Fatalf("%s: %v\n%s", name, err, c.Describe())
 		}
@@ -113,18 +111,12 @@ func (c *Cluster) Agree(ctx context.Context) {
 // longest one.
 func (c *Cluster) compareJournals() error {
 	c.mu.Lock()
-	var longest *Member
-	var all []*Member
-	for _, m := range c.members {
-		if m.Journal() == nil {
-			continue
-		}
-		all = append(all, m)
-		if longest == nil || len(m.Journal().Commands()) > len(longest.Journal().Commands()) {
-			longest = m
-		}
-	}
+	all := slices.DeleteFunc(slices.Collect(maps.Values(c.members)), func(m *Member) bool { return m.Journal() == nil })
 	c.mu.Unlock()
+	if len(all) == 0 {
+		return nil
+	}
+	longest := slices.MaxFunc(all, func(a, b *Member) int { return len(a.Journal().Commands()) - len(b.Journal().Commands()) })
 	for _, m := range all {
 		whole := longest.Journal().Commands()
 		for i, x := range m.Journal().Commands() {
