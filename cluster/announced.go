@@ -44,11 +44,7 @@ func sameAddr(a, b string) bool { return strings.EqualFold(a, b) }
 
 // Announcement returns the announced member with the given ID.
 func (m *Membership) Announcement(id NodeID) (Announced, bool) {
-	i, ok := slices.BinarySearchFunc(m.Announced, id, compareAnnounced)
-	if !ok {
-		return Announced{}, false
-	}
-	return m.Announced[i], true
+	return find(m.Announced, id, compareAnnounced)
 }
 
 // Announce adds an announced member, or replaces the one with the same ID.

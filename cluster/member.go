@@ -189,11 +189,7 @@ func (m Membership) Clone() Membership {
 
 // Member returns the member with the given ID.
 func (m *Membership) Member(id NodeID) (Member, bool) {
-	i, ok := slices.BinarySearchFunc(m.Members, id, compareMember)
-	if !ok {
-		return Member{}, false
-	}
-	return m.Members[i], true
+	return find(m.Members, id, compareMember)
 }
 
 // ByName returns the member with the given name. While a member that lost its disk and its
@@ -211,6 +207,14 @@ func (m *Membership) ByName(name string) (Member, bool) {
 // Put adds a member, or replaces the one with the same ID.
 func (m *Membership) Put(mem Member) {
 	m.Members = put(m.Members, mem, mem.ID, compareMember)
+}
+
+// find returns the element with the given ID from a list that is sorted by ID.
+func find[E any](list []E, id NodeID, compare func(E, NodeID) int) (e E, ok bool) {
+	if i, ok := slices.BinarySearchFunc(list, id, compare); ok {
+		return list[i], true
+	}
+	return e, false
 }
 
 // put adds e to a list that is sorted by ID, or replaces the element with the
@@ -257,11 +261,7 @@ func (m *Membership) Reform(only Member, generation, index uint64) {
 
 // Tombstone returns the tombstone of a removed member.
 func (m *Membership) Tombstone(id NodeID) (Tombstone, bool) {
-	i, ok := slices.BinarySearchFunc(m.Removed, id, compareTombstone)
-	if !ok {
-		return Tombstone{}, false
-	}
-	return m.Removed[i], true
+	return find(m.Removed, id, compareTombstone)
 }
 
 // Voters returns the IDs of all voters, sorted.

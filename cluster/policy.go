@@ -104,39 +104,31 @@ func PolicyKeys() []string {
 // [Policy.Validate].
 func (p *Policy) Set(key, value string) error {
 	next := *p
-	if err := next.set(key, value); err != nil {
-		return err
-	}
-	*p = next
-	return nil
-}
-
-func (p *Policy) set(key, value string) error {
 	var err error
 	switch key {
 	case "target-voters":
-		if p.TargetVoters, err = number(value); err == nil && value != "" && p.TargetVoters%2 == 0 {
+		if next.TargetVoters, err = number(value); err == nil && value != "" && next.TargetVoters%2 == 0 {
 			err = fmt.Errorf("%d: want an odd number; an even number of voters survives no more failures than one voter less",
-				p.TargetVoters)
+				next.TargetVoters)
 		}
 	case "floor":
-		p.Floor, err = number(value)
+		next.Floor, err = number(value)
 	case "stability":
-		if p.Stability, err = duration(value); p.Stability < 0 {
+		if next.Stability, err = duration(value); next.Stability < 0 {
 			err = errors.New("never: want a duration, or else no learner would ever be promoted")
 		}
 	case "dead-after":
-		p.DeadAfter, err = duration(value)
+		next.DeadAfter, err = duration(value)
 	case "remove-after":
-		p.RemoveAfter, err = duration(value)
+		next.RemoveAfter, err = duration(value)
 	case "join-expiry":
-		p.JoinExpiry, err = duration(value)
+		next.JoinExpiry, err = duration(value)
 	case "leader-zones":
-		p.LeaderZones, err = zones(value)
+		next.LeaderZones, err = zones(value)
 	case "paused":
-		p.Paused = value
+		next.Paused = value
 	case "join":
-		if p.Join = JoinPolicy(value); value != "" && p.Join != JoinOpen && p.Join != JoinApproved {
+		if next.Join = JoinPolicy(value); value != "" && next.Join != JoinOpen && next.Join != JoinApproved {
 			err = fmt.Errorf("%q: want %s or %s", value, JoinOpen, JoinApproved)
 		}
 	default:
@@ -145,6 +137,7 @@ func (p *Policy) set(key, value string) error {
 	if err != nil {
 		return fmt.Errorf("%s %w", key, err)
 	}
+	*p = next
 	return nil
 }
 
@@ -153,17 +146,17 @@ func (p *Policy) set(key, value string) error {
 func (p *Policy) Get(key string) string {
 	switch key {
 	case "target-voters":
-		return nonzero(p.TargetVoters != 0, strconv.Itoa(p.TargetVoters))
+		return nonzero(p.TargetVoters)
 	case "floor":
-		return nonzero(p.Floor != 0, strconv.Itoa(p.Floor))
+		return nonzero(p.Floor)
 	case "stability":
-		return nonzero(p.Stability != 0, p.Stability.String())
+		return nonzero(p.Stability)
 	case "dead-after":
-		return nonzero(p.DeadAfter != 0, p.DeadAfter.String())
+		return nonzero(p.DeadAfter)
 	case "remove-after":
-		return nonzero(p.RemoveAfter != 0, p.RemoveAfter.String())
+		return nonzero(p.RemoveAfter)
 	case "join-expiry":
-		return nonzero(p.JoinExpiry != 0, p.JoinExpiry.String())
+		return nonzero(p.JoinExpiry)
 	case "leader-zones":
 		return strings.Join(p.LeaderZones, ",")
 	case "paused":
@@ -245,9 +238,10 @@ func duration(s string) (d Duration, err error) {
 	return d, err
 }
 
-func nonzero(set bool, s string) string {
-	if !set {
+// nonzero returns the text form of v, or "" for 0.
+func nonzero[T int | Duration](v T) string {
+	if v == 0 {
 		return ""
 	}
-	return s
+	return fmt.Sprint(v)
 }

@@ -92,8 +92,7 @@ func (s *Status) Known(id NodeID) (MemberStatus, bool) {
 
 // Announcement returns the announced member with the given ID.
 func (s *Status) Announcement(id NodeID) (Announced, bool) {
-	m := Membership{Announced: s.Announced}
-	return m.Announcement(id)
+	return find(s.Announced, id, compareAnnounced)
 }
 
 // Member returns the member with the given ID.
