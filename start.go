@@ -114,11 +114,15 @@ func (s *starting) start() (*Node, error) {
 		}
 	}
 	nc := s.nodeConfig()
-	if nc.Listeners, err = s.listen(addrs(cfg.PeerListen)); err != nil {
+	listen := addrs(cfg.PeerListen)
+	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
 	}
-	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: advertised(cfg, nc.Listeners[0]), Zone: cfg.Zone}
-	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(strings.Join(addrs(cfg.ClientAdvertise), ","), ",")
+	nc.Self = wire.Identity{Name: cfg.Name, PeerAddr: cfg.PeerAdvertise, Zone: cfg.Zone}
+	if cfg.PeerAdvertise == "" {
+		nc.Self.PeerAddr = withPortOf(listen[0], nc.Listeners[0])
+	}
+	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(cfg.ClientAdvertise, ",")
 	s.setDisk(&nc)
 	if s.disk.NeedsPeers() {
 		return s.startRepair(nc), nil
@@ -206,14 +210,6 @@ func mode(cfg Config) formation.Mode {
 		return formation.Dynamic
 	}
 	return formation.Static
-}
-
-// advertised returns the address at which peers reach this node. l is the first listener.
-func advertised(cfg Config, l net.Listener) string {
-	if cfg.PeerAdvertise != "" {
-		return cfg.PeerAdvertise
-	}
-	return withPortOf(addrs(cfg.PeerListen)[0], l)
 }
 
 // withPortOf returns addr, at which l listens, with the port that l really has.
