@@ -50,7 +50,7 @@ func TestWrongFlags(t *testing.T) {
 		{[]string{"--seeds", "nowhere"}, "nowhere"},
 		{[]string{"--seeds", "a:1,a:1"}, "twice"},
 		{[]string{"--single", "--seeds", "a:1"}, "choose one"},
-		{[]string{"--single", "--election-timeout", "200ms"}, "election timeout"},
+		{[]string{"--single", "--election-timeout", "200ms"}, "--election-timeout 200ms"},
 		{[]string{"--single", "--peer-listen", "0.0.0.0:0"}, "--peer-advertise"},
 		{[]string{"--single", "--config", "/nowhere.yaml"}, "/nowhere.yaml"},
 		{nil, "--single"},
