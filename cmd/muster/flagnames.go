@@ -40,9 +40,9 @@ var flagNames = map[string]string{
 	"muster.Restore":                  "`muster restore`",
 }
 
-// goName matches a word with dots. Quotes and slashes are part of the word, so that a path or a
-// quoted value is never taken for a name.
-var goName = regexp.MustCompile(`[\w"/\\-]+(\.\w+)+`)
+// goName matches a word with dots. Quotes, slashes and equals signs are part of the word, so that
+// a path or a value is never taken for a name.
+var goName = regexp.MustCompile(`[\w"/\\=-]+(\.\w+)+`)
 
 // withFlagNames returns text with the library's names replaced by those of this program.
 func withFlagNames(text string) string {
