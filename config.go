@@ -135,8 +135,9 @@ type Config struct {
 	// called before Start returns, and concurrently, with up to 64 calls per sender. ctx ends
 	// when the sender stops waiting or this node closes; Close waits for all calls. Answer may
 	// retain the question slice. If Answer's error wraps ErrRefused, the sender gets
-	// ErrRefused; any other error arrives as an [*AnswerError] with the same text. Answers
-	// have the same maximum size as questions. Default: all questions are refused.
+	// ErrRefused with that text, but no [RefusedError]. Any other error arrives as an
+	// [*AnswerError] with the same text. Answers have the same maximum size as questions.
+	// Default: all questions are refused.
 	//
 	// Members may run different releases. So a question should begin with a type tag, and
 	// Answer should refuse unknown types, as [RequestMux] does.

@@ -106,7 +106,7 @@ func (e *AnswerError) Error() string { return fmt.Sprintf("%s answers: %s", e.Fr
 
 // RefusedError is an [ErrRefused] with a code that says why the request was refused.
 type RefusedError struct {
-	Code   string // a stable name in snake_case
+	Code   string // one of the constants of package event, such as event.CodeCatchingUp
 	Reason string // one sentence that says why, and what to do about it
 }
 

@@ -71,7 +71,7 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	} else {
 		err = fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(b[:min(len(b), 200)]))
 	}
-	return fmt.Errorf("the server at %s is not the client port of a member: %w", c.Addr, err)
+	return fmt.Errorf("the server at %s is not the client port of a member, or lacks this route: %w", c.Addr, err)
 }
 
 // query returns a query with one parameter, or "" if the value is empty.

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net/http"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/statemachine"
 )
 
 func ExampleClient() {
@@ -18,4 +21,22 @@ func ExampleClient() {
 		log.Fatalf("n3 may have been removed: %v", err)
 	}
 	fmt.Println(done.Done)
+}
+
+// With this, `muster status --endpoint 127.0.0.1:2379` works against the program.
+func ExampleNewHandler() {
+	var (
+		cfg     muster.Config
+		machine statemachine.Machine
+		mux     muster.RequestMux
+	)
+	cfg.Answer = mux.Answer
+	node, err := muster.Start(context.Background(), cfg, machine)
+	if err != nil {
+		log.Fatal(err)
+	}
+	const adminRequest = 'a' // the same on all members
+	h := admin.NewHandler(admin.Config{Node: node, RequestType: adminRequest})
+	mux.Handle(adminRequest, h.Answer)
+	log.Fatal(http.ListenAndServe("127.0.0.1:2379", h)) // whoever reaches this port may change the cluster
 }

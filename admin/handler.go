@@ -32,7 +32,7 @@ type Node interface {
 	Plan(ctx context.Context, suppose string) (event.Forecast, error)
 }
 
-// Config configures a [Handler]. Only Node is required.
+// Config configures a [Handler]. Node and RequestType are required.
 type Config struct {
 	Node    Node
 	Timeout time.Duration    // of a request that waits for the cluster; default: 7 s
@@ -41,7 +41,7 @@ type Config struct {
 	PeerTLS bool             // members speak TLS, so the URL of an approved node begins with https
 
 	// RequestType is the type of the requests that the members' handlers send each other. Register
-	// [Handler.Answer] for it in the node's [muster.RequestMux].
+	// [Handler.Answer] for it in the node's [muster.RequestMux], as the example of [NewHandler] does.
 	RequestType byte
 	// PeerTimeout is how long the handler waits for another member. Default: 1 s.
 	PeerTimeout time.Duration

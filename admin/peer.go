@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"strings"
 	"sync"
 
 	"github.com/musterhq/muster"
@@ -80,7 +81,7 @@ func (h *Handler) noAnswer(addr string, err error) error {
 	} else if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err
 	}
-	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, err.Error())
+	return fmt.Errorf("%w at %s: %s", errNoAnswer, addr, strings.TrimPrefix(err.Error(), muster.ErrUnreachable.Error()+": "+addr+": "))
 }
 
 // askAll requests a path from all other members at once, and calls own for this one. The results are

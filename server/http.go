@@ -211,7 +211,7 @@ func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
 		}
 	case codes.Unavailable:
 		e.Code, code = admin.CodeNoLeader, http.StatusServiceUnavailable
-		e.Message = "it is not known now who may change the cluster: " + st.Message()
+		e.Message = "this member can't check permissions now: " + st.Message()
 	case codes.ResourceExhausted:
 		e.Code, e.Message, code = admin.CodeOverloaded, st.Message(), http.StatusTooManyRequests
 	default:

@@ -50,7 +50,7 @@ func TestFlagNamesExist(t *testing.T) {
 }
 
 func TestOnlyWholeNamesAreReplaced(t *testing.T) {
-	const kept = ` /etc/Config.Name "Config.Name" Config.Names Config.Name.old`
+	const kept = ` /etc/Config.Name "Config.Name" Config.Names Config.Name.old key=Config.Name`
 	var log strings.Builder
 	flagNameWriter{&log}.Write([]byte(`set Config.Name. (Config.Seeds) "and Config.JoinOnly"` + kept))
 	if want := `set --name. (--seeds) "and --join-only"` + kept; log.String() != want {

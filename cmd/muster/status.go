@@ -89,10 +89,11 @@ func memberNotes(m admin.MemberLine, replacement string) string {
 	}
 	if m.Total > 0 {
 		notes = append(notes, fmt.Sprintf("receives a snapshot: %s of %s", event.Bytes(m.Sent), event.Bytes(m.Total)))
-	} else if m.Err != "" {
-		notes = append(notes, m.Err)
 	} else if m.Inactive > 0 && m.DiskStalled == 0 {
 		notes = append(notes, "has not followed the leader for "+event.Span(m.Inactive))
+	}
+	if m.Total == 0 && m.Err != "" {
+		notes = append(notes, m.Err)
 	}
 	return strings.Join(notes, "; ")
 }

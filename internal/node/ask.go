@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/transport"
@@ -51,7 +52,7 @@ func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 	case wire.Answered:
 		return a.Body, nil
 	case wire.Declined:
-		return nil, fmt.Errorf("%w: %s", ErrRefused, a.Body)
+		return nil, fmt.Errorf("%w: %s", ErrRefused, strings.TrimPrefix(string(a.Body), ErrRefused.Error()+": "))
 	case wire.Busy:
 		return nil, fmt.Errorf("%w: %s: %s", ErrOverloaded, by, a.Body)
 	}

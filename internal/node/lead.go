@@ -41,7 +41,8 @@ func (n *Node) leadTerm(ctx context.Context, term uint64, work func(context.Cont
 		_ = n.wait(ctx, func(v *member.View) bool { return ledTerm(v) != term }) // an error ends the work too
 	})
 	// A new leader may not have applied all that its predecessor has committed. Work that
-	// began earlier would decide from an old state.
+	// began earlier would decide from an old state. A leader's read fails only if the term or
+	// the node has ended, so no term is left without its work.
 	if _, err := n.ReadIndex(ctx); err == nil && ctx.Err() == nil {
 		work(ctx, term)
 	}
