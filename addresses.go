@@ -80,9 +80,9 @@ func (d plainDiscovery) Find(ctx context.Context, self string, report func([]str
 func (c Config) addressFaults(fault func(string, ...any)) {
 	seen := map[string]bool{}
 	for _, s := range address.List(strings.Join(c.Seeds, ",")) {
-		c.checkPeer(fault, "seed", s, true)
+		c.checkPeer(fault, "Config.Seeds:", s, true)
 		if seen[c.plain(s)] {
-			fault("seed %q is listed twice", s)
+			fault("Config.Seeds: %q is listed twice", s)
 		}
 		seen[c.plain(s)] = true
 	}

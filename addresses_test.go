@@ -60,12 +60,12 @@ func TestAmbiguousAddressesAreRefused(t *testing.T) {
 		want string // "": none
 	}{
 		{muster.Config{Seeds: []string{"https://a:1"}, PeerTLS: secure}, ""},
-		{muster.Config{Seeds: []string{"https://a:1"}}, `seed "https://a:1": without Config.PeerTLS`},
-		{muster.Config{Seeds: []string{"http://a:1"}, PeerTLS: secure}, `seed "http://a:1": with Config.PeerTLS`},
-		{muster.Config{Seeds: []string{"http://a:1/v2"}}, `seed "http://a:1/v2" has a path`},
+		{muster.Config{Seeds: []string{"https://a:1"}}, `Config.Seeds: "https://a:1": without Config.PeerTLS`},
+		{muster.Config{Seeds: []string{"http://a:1"}, PeerTLS: secure}, `Config.Seeds: "http://a:1": with Config.PeerTLS`},
+		{muster.Config{Seeds: []string{"http://a:1/v2"}}, `Config.Seeds: "http://a:1/v2" has a path`},
 		{muster.Config{Seeds: []string{"http://me:pw@a:1"}}, "has a user name"},
-		{muster.Config{Seeds: []string{"a"}}, `seed "a" is not host:port`},
-		{muster.Config{Seeds: []string{"a:1", "A:1"}}, `seed "A:1" is listed twice`},
+		{muster.Config{Seeds: []string{"a"}}, `Config.Seeds: "a" is not host:port`},
+		{muster.Config{Seeds: []string{"a:1", "A:1"}}, `Config.Seeds: "A:1" is listed twice`},
 		{muster.Config{Seeds: []string{"::1"}}, "brackets"},
 		{muster.Config{Seeds: []string{"[::]:1"}}, "others can't reach"},
 		{muster.Config{Seeds: []string{" "}}, "how to found or join a cluster"},

@@ -113,7 +113,8 @@ func (c *Client) do(req *http.Request) (resp *http.Response, err error) {
 		if req.URL, err = url.Parse(cluster.URL(endpoint) + path); err != nil {
 			return exit.Usagef("endpoint %q: %v", endpoint, err)
 		}
-		resp, err = c.request(endpoint, req) // a failure to connect leaves the body unread
+		// The request can be sent again, because a failure to connect leaves its body unread.
+		resp, err = c.request(endpoint, req) //nolint:bodyclose // the caller closes it
 		return err
 	})
 	return resp, err

@@ -47,6 +47,7 @@ func story(t *testing.T, tell func(w *world)) {
 		})
 		w.start("n1", "n2", "n3")
 		w.Ready(w.ctx)
+		synctest.Wait() // until the leader has taken the leases over; one granted earlier would get the grace
 		defer w.end("n1", "n2", "n3")
 		tell(w)
 	})
