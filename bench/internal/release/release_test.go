@@ -25,6 +25,7 @@ func TestSettingsAreThoseOfTheReleaseScript(t *testing.T) {
 	got := matches(t, "tools/release/build", `(?m)^\s*export (.*)$`)
 	want := []string{
 		"VERSION DATE SOURCE_DATE_EPOCH SYFT_CHECK_FOR_APP_UPDATE=false",
+		"MAINTAINER=${MAINTAINER:-unofficial build}",
 		`LINKER_FLAGS="` + linkerFlags + ` -X main.buildCommit=$commit -X main.buildDate=$DATE"`,
 		"CGO_ENABLED=" + cgoEnabled + ` GOFLAGS="` + goFlags + `"`,
 	}
