@@ -137,6 +137,13 @@ explore: ## visit all states that a few forming nodes can reach (deep: more node
 	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
 		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
 
+# The tests that call depth.Slow.
+SLOW := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E3
+
+.PHONY: slow
+slow: ## the tests with real processes that are too slow for `go test ./...`
+	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m ./test/process ./test/forks ./test/released -run '^Test($(SLOW))'
+
 .PHONY: advice
 advice: ## follow each piece of advice of `muster why` (the quick tests follow a quarter)
 	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./cmd/muster -run TestAdviceEndsTheWait
@@ -195,6 +202,7 @@ check-deep: ## `make check` and `make compat-kubernetes` at full depth
 .PHONY: check-tests
 check-tests: ## the part of `make check` that often waits, for processes and timeouts
 	$(MAKE) --no-print-directory test
+	$(MAKE) --no-print-directory slow
 	$(MAKE) --no-print-directory race
 	$(MAKE) --no-print-directory mutants-fast
 	$(MAKE) --no-print-directory bench-test

@@ -50,6 +50,7 @@ func TestAlarmsAndHealth(t *testing.T) {
 // Whoever raises an alarm, each member's log says once what it keeps from
 // happening, and when it is over.
 func TestAlarmsAreLogged(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -103,6 +103,7 @@ func (x *trio) client(of ...*Server) *clientv3.Client {
 // TestLeasesOutliveLeaders: a lease that a client keeps alive through a follower
 // outlives the leader; one that nobody keeps alive ends, its keys with it.
 func TestLeasesOutliveLeaders(t *testing.T) {
+	t.Parallel()
 	x := startTrio(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -160,6 +161,7 @@ func TestLeasesOutliveLeaders(t *testing.T) {
 // TestConcurrency: etcd's recipes for mutual exclusion and elections work, with
 // the sessions of those who die.
 func TestConcurrency(t *testing.T) {
+	t.Parallel()
 	x := startTrio(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestCommandsOverTLS(t *testing.T) {
+	t.Parallel()
 	ca := testcert.New(t, "ca")
 	own, app := ca.Issue("n1", -time.Hour, time.Hour), ca.Issue("app", -time.Hour, time.Hour)
 	client := nobody(t)

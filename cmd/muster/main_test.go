@@ -320,6 +320,7 @@ func TestPutWaitsForAMember(t *testing.T) {
 }
 
 func TestFailedWritesAreToldApart(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		err    error
 		code   exit.Code
@@ -391,6 +392,7 @@ func TestPutWaitsForAPortThatOpensLate(t *testing.T) {
 }
 
 func TestPutTimeoutStartsAfterTheValueIsRead(t *testing.T) {
+	t.Parallel()
 	_, e := servingKV(t)
 	const timeout = 3 * time.Second
 	in, w := io.Pipe()

@@ -17,6 +17,7 @@ import (
 // Three members with etcd's flags, as in a manifest with TLS, form a cluster. One can
 // restart with the same flags, and a fourth one can join.
 func TestClusterByEtcdsFlags(t *testing.T) {
+	t.Parallel()
 	dir, ca, peers := t.TempDir(), testcert.New(t, "ca"), testcert.New(t, "peers")
 	const members = 4
 	var client, peer [members]string

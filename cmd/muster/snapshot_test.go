@@ -45,6 +45,7 @@ func alone(t *testing.T, name, dir string) (addr string, stop func()) {
 // TestSnapshotAndRestore: a new cluster starts with the contents of a snapshot. Commands
 // that fail leave no files behind.
 func TestSnapshotAndRestore(t *testing.T) {
+	t.Parallel()
 	tmp := t.TempDir()
 	file := filepath.Join(tmp, "backup")
 	try := func(want exit.Code, says, line string) string {

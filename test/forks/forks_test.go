@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	_ "github.com/musterhq/muster/server" // see testproc.Muster
 )
@@ -29,11 +30,17 @@ func comesOutRight(t *testing.T, name string) {
 	}
 }
 
-func TestE1TwoOfThreeWiped(t *testing.T) { comesOutRight(t, "E1") }
+func TestE1TwoOfThreeWiped(t *testing.T) {
+	depth.Slow(t)
+	comesOutRight(t, "E1")
+}
 
 func TestE2SixWhereThreeWereExpected(t *testing.T) { comesOutRight(t, "E2") }
 
-func TestE3WipedBesideOneThatIsBehind(t *testing.T) { comesOutRight(t, "E3") }
+func TestE3WipedBesideOneThatIsBehind(t *testing.T) {
+	depth.Slow(t)
+	comesOutRight(t, "E3")
+}
 
 // TestUsage checks that wrong arguments are reported and that no scenario runs.
 func TestUsage(t *testing.T) {

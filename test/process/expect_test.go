@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // split makes members of different sides unable to reach each other, and heal
@@ -78,6 +80,7 @@ func TestOpenRosterSplit2of4(t *testing.T) {
 // refuse to found a cluster, because two could form, and report why. When one node is
 // stopped, the other five form a cluster, which the sixth joins later.
 func TestMoreNodesThanExpected(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	var ms []*member
 	var seeds []string

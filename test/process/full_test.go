@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // smallDisk mounts a file system of size MiB, puts m's data directory on it, and returns
@@ -34,6 +35,7 @@ func smallDisk(t *testing.T, m *member, size int) (disk string) {
 // snapshot, and the node refuses the snapshot or exits. In both cases the node keeps its
 // data and continues once there is space.
 func TestDiskFullDuringSnapshotInstall(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
 	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -237,6 +238,7 @@ func TestRestoreAndReleases(t *testing.T) {
 }
 
 func TestForceNewOnTwoMembers(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	put(t, dial(t, ms...), "day", "monday")

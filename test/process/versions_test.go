@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -53,6 +54,7 @@ func otherBuild(t *testing.T, name, file, old, new string) string {
 // refused. Both sides name the versions of both, and the cluster goes on without
 // it. Restarted as the right release, the member takes part again.
 func TestMixedVersions(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	const later = wire.MaxProtocol + 1
 	source := "const MinProtocol, MaxProtocol = %d, %d"

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -20,6 +21,7 @@ import (
 // processes of the counter form a cluster, and each reads what all of them have
 // counted.
 func TestReleasedExamples(t *testing.T) {
+	depth.Slow(t)
 	for _, release := range testproc.Releases {
 		t.Run(string(release), func(t *testing.T) { runExamples(t, release) })
 	}

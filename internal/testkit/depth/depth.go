@@ -35,3 +35,11 @@ func Share(n int) int {
 	}
 	return n
 }
+
+// Slow skips a test unless tests run at full depth. `make slow` lists such tests, so that CI
+// still runs them.
+func Slow(t interface{ Skip(...any) }) {
+	if !Full() {
+		t.Skip("slow: `make slow` runs it")
+	}
+}
