@@ -299,13 +299,13 @@ func TestDeposedAtOnce(t *testing.T) {
 			t.Errorf("answered by a member that follows: %v, %v", got, err)
 		}
 		n.endTerm()
-		n.elect(t, k, 5)
-		asked := 0
 		n.mu.Lock()
-		n.onRead = func() { asked++ }
+		n.onRead = nil
 		n.mu.Unlock()
-		if got, err := k.Renew(t.Context(), []int64{7}); err != nil || got[0] != 60 || asked == 0 {
-			t.Errorf("renewed by one that leads again: %v, %v, and a quorum was asked %d times", got, err, asked)
+		before := n.rounds()
+		n.elect(t, k, 5)
+		if got, err := k.Renew(t.Context(), []int64{7}); err != nil || got[0] != 60 || n.rounds() == before {
+			t.Errorf("renewed by one that leads again: %v, %v, and a quorum was asked %d times", got, err, n.rounds()-before)
 		}
 	})
 }
