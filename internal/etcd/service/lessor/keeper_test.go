@@ -39,6 +39,7 @@ func (n *fakeNode) elect(t *testing.T, k *Keeper, term uint64) {
 	var group sync.WaitGroup
 	group.Go(func() { k.lead(ctx, term) })
 	n.endTerm = func() { cancel(); group.Wait() }
+	synctest.Wait() // until the keeper has taken the leases over
 }
 
 func (n *fakeNode) Status() *cluster.Status { return &cluster.Status{} }
