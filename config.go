@@ -93,8 +93,15 @@ type Config struct {
 	// [Node.Require]. A later version must list them too.
 	Features cluster.Features
 
+	// HashInterval is the time between two comparisons of the members' states, if the state
+	// machine is a [statemachine.Hasher]. Default 10 seconds, or 100 times as long as a hash
+	// takes if that is more; negative: no comparison.
+	HashInterval time.Duration
+
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older
-	// log is deleted. Default 64 MiB.
+	// log is deleted. Default 64 MiB. If the last snapshot was larger, its size applies
+	// instead, unless the state machine is [statemachine.Sized]. The members take their
+	// snapshots at different times.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent. Default: no limit.
 	SnapshotSendBytesPerSecond int64

@@ -2,6 +2,7 @@ package statemachine
 
 import (
 	"bufio"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,10 +19,11 @@ import (
 type Memory interface {
 	// Apply applies one command and returns its result. It must be
 	// deterministic, and must not modify command or keep a reference to it. For
-	// an invalid command it should return a Result that says so.
+	// an invalid command it should return a Result that says so. See also [Stop].
 	Apply(command []byte) Result
 
-	// Save writes the whole state to w. No command is applied until it returns.
+	// Save writes the whole state to w. No command is applied until it returns,
+	// so a large state should implement [MemoryCapturer].
 	Save(w io.Writer) error
 
 	// Load replaces the whole state by one that Save wrote, possibly on another
@@ -30,13 +32,66 @@ type Memory interface {
 	Load(r io.Reader) error
 }
 
+// Stop returns a result with which [Memory.Apply] stops the node, because this member can't
+// apply the command as the others do. An example is a command of a later version of the
+// program. The command is applied again at the next start. Don't use Stop for a command that
+// is invalid on all members: it would stop all of them, at every start.
+func Stop(err error) Result { return stop{err} }
+
+type stop struct{ err error }
+
 // InMemory returns a [Machine] that keeps its state in m. It keeps nothing on
 // disk. After a restart, Open returns 0, and the state is rebuilt from the
 // newest snapshot and the log.
 //
 // A checkpoint is one file: the bytes that m saved, with an index before and a
 // checksum after them, so that other or incomplete files are recognised.
-func InMemory(m Memory) Machine { return &inMemory{m: m} }
+//
+// The machine is a [Capturer] if m is a [MemoryCapturer], and a [Hasher] if m is one.
+func InMemory(m Memory) Machine {
+	machine := &inMemory{m: m}
+	hasher, hashes := m.(Hasher)
+	_, captures := m.(MemoryCapturer)
+	switch {
+	case hashes && captures:
+		return struct {
+			capturing
+			Hasher
+		}{capturing{machine}, hasher}
+	case hashes:
+		return struct {
+			*inMemory
+			Hasher
+		}{machine, hasher}
+	case captures:
+		return capturing{machine}
+	}
+	return machine
+}
+
+// capturing is an inMemory whose Memory is a MemoryCapturer.
+type capturing struct{ *inMemory }
+
+// Capture implements [Capturer].
+func (c capturing) Capture() (Captured, error) {
+	captured := capturedMemory{c.m.(MemoryCapturer).Capture(), c.applied}
+	if hasher, ok := captured.state.(Hasher); ok {
+		return struct {
+			capturedMemory
+			Hasher
+		}{captured, hasher}, nil
+	}
+	return captured, nil
+}
+
+// capturedMemory is the state of a Memory at an index.
+type capturedMemory struct {
+	state Saver
+	index uint64
+}
+
+// Close implements [Captured].
+func (capturedMemory) Close() error { return nil }
 
 type inMemory struct {
 	m       Memory
@@ -54,6 +109,9 @@ func (a *inMemory) Apply(through uint64, entries []Entry) ([]Result, error) {
 	results := make([]Result, len(entries))
 	for i, e := range entries {
 		results[i] = a.m.Apply(e.Command)
+		if s, ok := results[i].(stop); ok {
+			return nil, fmt.Errorf("command at index %d: %w", e.Index, s.err)
+		}
 	}
 	a.applied = through
 	return results, nil
@@ -80,7 +138,12 @@ const (
 func newMemoryCRC() hash.Hash32 { return crc32.New(crc32.MakeTable(crc32.Castagnoli)) }
 
 // Checkpoint implements [Machine].
-func (a *inMemory) Checkpoint(dir string) (err error) {
+func (a *inMemory) Checkpoint(dir string) error {
+	return capturedMemory{a.m, a.applied}.Checkpoint(context.Background(), dir)
+}
+
+// Checkpoint implements [Captured].
+func (c capturedMemory) Checkpoint(ctx context.Context, dir string) (err error) {
 	name := filepath.Join(dir, memoryFile)
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
@@ -91,19 +154,47 @@ func (a *inMemory) Checkpoint(dir string) (err error) {
 			err = fmt.Errorf("write checkpoint %s: %w", name, err)
 		}
 	}()
-	buf := bufio.NewWriterSize(f, 256<<10)
+	buf := bufio.NewWriterSize(&syncingWriter{ctx: ctx, f: f}, 256<<10)
 	crc := newMemoryCRC()
 	w := io.MultiWriter(buf, crc)
-	if _, err := w.Write(binary.BigEndian.AppendUint64([]byte(memoryMagic), a.applied)); err != nil {
+	if _, err := w.Write(binary.BigEndian.AppendUint64([]byte(memoryMagic), c.index)); err != nil {
 		return err
 	}
-	if err := a.m.Save(w); err != nil {
+	if err := c.state.Save(w); err != nil {
 		return fmt.Errorf("save the state: %w", err)
 	}
 	if _, err := buf.Write(binary.BigEndian.AppendUint32(nil, crc.Sum32())); err != nil {
 		return err
 	}
 	return buf.Flush()
+}
+
+// syncBytes is how much of a checkpoint is written between two syncs. On many file systems a
+// sync of the Raft log waits for the sync of another file, so no single sync may take long.
+const syncBytes = 4 << 20
+
+// syncingWriter writes to a file and syncs it after every syncBytes, until ctx ends.
+type syncingWriter struct {
+	ctx      context.Context
+	f        *os.File
+	unsynced int
+}
+
+func (w *syncingWriter) Write(p []byte) (n int, err error) {
+	for n < len(p) {
+		if err := w.ctx.Err(); err != nil {
+			return n, err
+		}
+		written, err := w.f.Write(p[n:min(len(p), n+syncBytes-w.unsynced)])
+		n, w.unsynced = n+written, w.unsynced+written
+		if err == nil && w.unsynced == syncBytes {
+			w.unsynced, err = 0, w.f.Sync()
+		}
+		if err != nil {
+			return n, err
+		}
+	}
+	return n, nil
 }
 
 // Restore implements [Machine]. It reads the file twice, so that Load never gets data with

@@ -11,7 +11,7 @@ const (
 	// small are packages that know nothing of muster.
 	small = "internal/address internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
-	public = ". admin cluster event statemachine discovery pki "
+	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// formats are the files and requests that kv and the server both read.
 	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/migrationstate internal/etcd/keyrange "
 	// files is access to the disk, which knows nothing of Raft.
@@ -38,6 +38,9 @@ var allowed = map[string]string{
 	"internal/repair":   small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
 	".":                 small + public + "internal/core internal/diagnose internal/network internal/node internal/repair internal/storage",
 	"admin":             small + public + "internal/diagnose",
+	"typed":             small + public,
+	"metrics":           small + public,
+	"sharedport":        small + public,
 	"mustertest":        small + public + "internal/network/transport",
 	"examples":          public,
 	"internal/testkit":  public + "kv internal",
