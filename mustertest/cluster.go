@@ -34,6 +34,15 @@ type Options struct {
 	// Logger, the fields that say how to found or join, a heartbeat of 50 ms
 	// and an election timeout of 500 ms.
 	Config func(name string, c *muster.Config)
+
+	// Start, if set, starts the program's service on a member. It is called
+	// after each start of a node. It must not wait for the cluster, because the
+	// other members may not run yet.
+	//
+	// The function that Start returns may be nil. It is called once, when the
+	// test has stopped or crashed the member, or when the test ends. The node is
+	// closed by then, so calls of its methods have ended or are about to.
+	Start func(m *Member) (stop func())
 }
 
 // Cluster is a set of members on a network in memory.
@@ -78,6 +87,9 @@ func (c *Cluster) cleanup() {
 		})
 	}
 	wg.Wait()
+	for _, name := range c.Running() {
+		c.Member(name).stopService()
+	}
 	if err := c.compareJournals(); err != nil {
 		c.t.Error(err)
 	}
@@ -154,8 +166,11 @@ func (c *Cluster) TryStart(name string) (*Member, error) {
 	}
 	m.Node = node
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.members[name], c.running[name] = m, true
+	c.mu.Unlock()
+	if c.opt.Start != nil {
+		m.stop = c.opt.Start(m)
+	}
 	return m, nil
 }
 
@@ -248,6 +263,7 @@ func (c *Cluster) end(names []string, how func(*Member) error) {
 		if err := how(m); err != nil {
 			c.t.Errorf("stop %s: %v", name, err)
 		}
+		m.stopService()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,4 +105,31 @@ func TestJoinAndWipe(t *testing.T) {
 			t.Errorf("a wiped member still knows who it was: %+v", got)
 		}
 	})
+}
+
+func TestServiceRunsAsLongAsItsMember(t *testing.T) {
+	var calls []string
+	synctest.Test(t, func(t *testing.T) {
+		c := mustertest.New(t, mustertest.Options{Start: func(m *mustertest.Member) func() {
+			calls = append(calls, "+"+m.Name)
+			if m.Name == "n3" {
+				return nil
+			}
+			var service sync.WaitGroup
+			service.Go(func() { _ = m.Lead(context.Background(), func(context.Context, uint64) {}) })
+			return func() {
+				service.Wait() // Lead returns because the node is closed
+				calls = append(calls, "-"+m.Name)
+			}
+		}})
+		c.Start()
+		c.Ready(t.Context())
+		c.Restart("n1")
+		c.Stop(t.Context(), "n2")
+		c.Start("n2")
+		c.Wipe("n2")
+	})
+	if got, want := strings.Join(calls, " "), "+n1 +n2 +n3 -n1 +n1 -n2 +n2 -n2 -n1"; got != want {
+		t.Errorf("starts and stops: %s, want %s", got, want)
+	}
 }

@@ -16,8 +16,17 @@ type Member struct {
 	Name    string
 	Machine statemachine.Machine // the machine that Options.Machine returned for it
 
+	stop func() // the result of Options.Start
+
 	mu     sync.Mutex
 	events []event.Event
+}
+
+// stopService calls the function that Options.Start returned, if there is one.
+func (m *Member) stopService() {
+	if m.stop != nil {
+		m.stop()
+	}
 }
 
 // listen returns an event handler that records each event and passes it on to
