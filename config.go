@@ -92,6 +92,11 @@ type Config struct {
 	// Features lists the features that this version of the program supports; see
 	// [Node.Require]. A later version must list them too.
 	Features cluster.Features
+	// AppVersion is the application version of this program: the highest version of its
+	// commands and snapshots that it supports. The program must support all lower versions
+	// too. Raise it in each release that an earlier release can't follow, by any amount; see
+	// [Node.RequireVersion]. Default 0.
+	AppVersion int
 
 	// HashInterval is the time between two comparisons of the members' states, if the state
 	// machine is a [statemachine.Hasher]. Default 10 seconds, or 100 times as long as a hash
@@ -278,6 +283,9 @@ func (c Config) faults() []error {
 	}
 	if c.Policy.Paused != "" {
 		fault("Config.Policy: paused can't be configured; use Node.SetPolicy when the cluster runs")
+	}
+	if c.AppVersion < 0 {
+		fault("Config.AppVersion %d: want 0 or more", c.AppVersion)
 	}
 	c.PeerTLS.faults(fault)
 	for i, token := range c.tokens() {

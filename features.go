@@ -2,9 +2,11 @@ package muster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -22,5 +24,50 @@ import (
 // have recorded the feature already.
 func (n *Node) Require(ctx context.Context, f cluster.Feature) error { return n.node().Require(ctx, f) }
 
-// features returns the features of the library and of the program.
-func (c Config) features() cluster.Features { return slices.Concat(wire.LibraryFeatures, c.Features) }
+// SupportedVersion returns the highest application version that all members support, which is
+// the lowest [Config.AppVersion] among them. It asks every member, including the learners.
+// Until [Node.RequireVersion] has succeeded, a member may still go back to a lower version.
+//
+// ErrRefused names the members that don't respond. The other errors are those of
+// [Node.ReadIndex].
+func (n *Node) SupportedVersion(ctx context.Context) (int, error) {
+	return n.node().SupportedVersion(ctx)
+}
+
+// RequireVersion makes the cluster require the application version v or a higher one, for good.
+// Call it before proposing a command that a program with a lower [Config.AppVersion] would
+// apply differently. All members must be running and support v. If the cluster already requires
+// v or a higher version, RequireVersion returns at once. Any number of members may call it at
+// the same time. A new cluster requires version 0, whatever its founders support.
+//
+// When RequireVersion returns nil, every member has recorded v in its data directory. A program
+// with a lower version can't open these directories ([ErrData]), join the cluster or connect to
+// its members.
+//
+// After an error version v must not be used, and RequireVersion may be called again. ErrRefused
+// names the members that are down or too old. After other errors, some members may have
+// recorded v already.
+func (n *Node) RequireVersion(ctx context.Context, v int) error {
+	switch {
+	case v < 0:
+		return &RefusedError{Code: event.CodeInvalid, Reason: fmt.Sprintf("application version %d is negative", v)}
+	case v == 0:
+		return nil
+	}
+	return n.Require(ctx, cluster.AppVersion(v))
+}
+
+// RequiredVersion returns the application version that the cluster requires, as far as this
+// member knows. Commands of that version are safe to propose. RequiredVersion never blocks. It
+// may return a lower version while this member lags or has just started; after
+// [Node.ReadIndex] it is up to date. So Apply must not depend on it.
+func (n *Node) RequiredVersion() int { return n.node().RequiredVersion() }
+
+// features returns the features of the library and of the program, with its application version.
+func (c Config) features() cluster.Features {
+	all := slices.Concat(wire.LibraryFeatures, c.Features)
+	if c.AppVersion > 0 {
+		all = append(all, cluster.AppVersion(c.AppVersion))
+	}
+	return all
+}

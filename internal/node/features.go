@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -36,13 +37,15 @@ func (n *Node) tryRequire(ctx context.Context, f cluster.Feature) error {
 	}
 	// A member that has recorded f refuses members without f. So no member may record it
 	// before all are known to support it.
-	if err := forEachMember(ctx, v, f, n.checkSupport); err != nil {
-		return n.cfg.RefusedError(string(wire.RefusedFeature), err.Error())
+	check := func(ctx context.Context, m cluster.Member) error { return n.checkSupport(ctx, m, f) }
+	if err := forEachMember(ctx, v, check); err != nil {
+		return n.unconfirmed(ctx, err)
 	}
 	// All members record f before the log mentions it. In the other order, a member that
 	// lags could be restarted with an earlier release, and apply the log differently.
-	if err := forEachMember(ctx, v, f, n.recordFeature); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+	record := func(ctx context.Context, m cluster.Member) error { return n.recordFeature(ctx, m, f) }
+	if err := forEachMember(ctx, v, record); err != nil {
+		return matchContext(ctx, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
 	}
 	r := wire.Requirement{Feature: f}
 	for _, m := range v.Membership.Members {
@@ -56,37 +59,91 @@ func (n *Node) tryRequire(ctx context.Context, f cluster.Feature) error {
 	return nil
 }
 
-// featureStep is one step of Require for one member.
-type featureStep func(context.Context, cluster.Member, cluster.Feature) error
+// SupportedVersion returns the highest application version that all members support; see
+// muster.Node.SupportedVersion.
+func (n *Node) SupportedVersion(ctx context.Context) (int, error) {
+	if _, err := n.ReadIndex(ctx); err != nil {
+		return 0, err
+	}
+	var mu sync.Mutex
+	lowest := n.cfg.Features.AppVersion()
+	err := forEachMember(ctx, n.live.view.Load(), func(ctx context.Context, m cluster.Member) error {
+		supported, err := n.featuresOf(ctx, m)
+		if err != nil {
+			return fmt.Errorf("member %s must report its application version, but does not respond (%w); start or remove it", m.Name, err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		lowest = min(lowest, supported.AppVersion())
+		return nil
+	})
+	if err != nil {
+		return 0, n.unconfirmed(ctx, err)
+	}
+	return lowest, nil
+}
+
+// RequiredVersion returns the application version that the cluster requires; see
+// muster.Node.RequiredVersion.
+func (n *Node) RequiredVersion() int { return n.live.view.Load().Membership.Features.AppVersion() }
+
+// unconfirmed returns the error for a call that failed with err while it asked the members what
+// they support.
+func (n *Node) unconfirmed(ctx context.Context, err error) error {
+	if n.ctx.Err() != nil {
+		return n.stoppedErr()
+	}
+	return matchContext(ctx, n.cfg.RefusedError(string(wire.RefusedFeature), err.Error()))
+}
+
+// matchContext makes err match the error of ctx if ctx has ended.
+func matchContext(ctx context.Context, err error) error {
+	cause := ctx.Err()
+	if deadline, ok := ctx.Deadline(); ok && cause == nil && !time.Now().Before(deadline) {
+		cause = context.DeadlineExceeded // the deadline of a connection may pass before ctx ends
+	}
+	if cause == nil || errors.Is(err, cause) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, cause)
+}
 
 // forEachMember runs step for all members at the same time, and returns their errors.
-func forEachMember(ctx context.Context, v *member.View, f cluster.Feature, step featureStep) error {
+func forEachMember(ctx context.Context, v *member.View, step func(context.Context, cluster.Member) error) error {
 	ctx, cancel := context.WithTimeout(ctx, member.CallTimeout)
 	defer cancel()
 	errs := make([]error, len(v.Membership.Members))
 	var group sync.WaitGroup
 	for i, m := range v.Membership.Members {
 		m.PeerAddr = v.Addr(m)
-		group.Go(func() { errs[i] = step(ctx, m, f) })
+		group.Go(func() { errs[i] = step(ctx, m) })
 	}
 	group.Wait()
 	return errors.Join(errs...)
 }
 
+// featuresOf returns the features of the program that member m is running.
+func (n *Node) featuresOf(ctx context.Context, m cluster.Member) (cluster.Features, error) {
+	if m.ID == n.cfg.Self.NodeID {
+		return n.cfg.Features, nil
+	}
+	_, hello, err := n.tr.Call(ctx, m.PeerAddr, m.ID, wire.Request{Probe: &wire.Probe{}})
+	return hello.Features, err
+}
+
 // checkSupport returns an error unless member m is running a program that supports f.
 func (n *Node) checkSupport(ctx context.Context, m cluster.Member, f cluster.Feature) error {
-	supported := n.cfg.Features
-	if m.ID != n.cfg.Self.NodeID {
-		_, hello, err := n.tr.Call(ctx, m.PeerAddr, m.ID, wire.Request{Probe: &wire.Probe{}})
-		if err != nil {
-			return fmt.Errorf("member %s must confirm the feature %q, but does not respond (%w); start or remove it", m.Name, f, err)
-		}
-		supported = hello.Features
+	supported, err := n.featuresOf(ctx, m)
+	switch {
+	case err != nil:
+		return fmt.Errorf("member %s must confirm %s, but does not respond (%w); start or remove it", m.Name, wire.Describe(f), err)
+	case supported.Has(f):
+		return nil
+	case f.AppVersion() > 0:
+		return fmt.Errorf("member %s does not support %s: its program has version %d; upgrade it",
+			m.Name, wire.Describe(f), supported.AppVersion())
 	}
-	if !supported.Has(f) {
-		return fmt.Errorf("member %s does not support the feature %q; upgrade it", m.Name, f)
-	}
-	return nil
+	return fmt.Errorf("member %s does not support %s; upgrade it", m.Name, wire.Describe(f))
 }
 
 // recordFeature makes member m record f in its data directory.
@@ -105,5 +162,5 @@ func (n *Node) recordFeature(ctx context.Context, m cluster.Member, f cluster.Fe
 	case err == nil:
 		err = errors.New("it does not understand the request")
 	}
-	return fmt.Errorf("member %s has not recorded the feature %q: %w", m.Name, f, err)
+	return fmt.Errorf("member %s has not recorded %s: %w", m.Name, wire.Describe(f), err)
 }

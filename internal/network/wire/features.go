@@ -1,6 +1,10 @@
 package wire
 
-import "github.com/musterhq/muster/cluster"
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/cluster"
+)
 
 // FeatureJoinPolicy is the setting "join" of the roster policy.
 const FeatureJoinPolicy cluster.Feature = "muster/join-policy"
@@ -8,6 +12,15 @@ const FeatureJoinPolicy cluster.Feature = "muster/join-policy"
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in ARCHITECTURE.md.
 var LibraryFeatures = cluster.Features{FeatureJoinPolicy}
+
+// Describe returns the name of f for a message, such as `the feature "migration"` or
+// `application version 3`.
+func Describe(f cluster.Feature) string {
+	if v := f.AppVersion(); v > 0 {
+		return fmt.Sprintf("application version %d", v)
+	}
+	return fmt.Sprintf("the feature %q", f)
+}
 
 // FeaturesProtocol is the first protocol version with required features. A member that
 // requires a feature speaks no lower version, so that earlier releases refuse it.

@@ -13,6 +13,16 @@ import (
 // ErrUnsupported means that the data directory requires a feature that this program lacks.
 var ErrUnsupported = errors.New("the cluster requires a feature that this program does not support")
 
+// versionError is an ErrUnsupported whose cause is the application version.
+type versionError struct{ required, supported int }
+
+func (e versionError) Error() string {
+	return fmt.Sprintf("the cluster requires application version %d, but this member's program has version %d; upgrade the program",
+		e.required, e.supported)
+}
+
+func (versionError) Unwrap() error { return ErrUnsupported }
+
 // Format returns the format version of the state file. Releases that know nothing of
 // features would ignore State.Features, but they refuse version 2. They would also
 // ignore State.Restored, and serve a cluster of their own on each restored node.
@@ -26,6 +36,9 @@ func (s State) Format() int {
 // CheckFeatures returns [ErrUnsupported] if a required feature is not supported. It must be
 // called before the state machine is opened.
 func (s *State) CheckFeatures(supported cluster.Features) error {
+	if required, own := s.Features.AppVersion(), supported.AppVersion(); own < required {
+		return versionError{required, own}
+	}
 	if missing := s.Features.Without(supported); len(missing) > 0 {
 		return fmt.Errorf("%w: %q; start the release that the other members run", ErrUnsupported, missing[0])
 	}
@@ -36,7 +49,11 @@ func (s *State) CheckFeatures(supported cluster.Features) error {
 // refuses nodes without f, and a program without f refuses this data directory.
 func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 	if !m.cfg.Features.Has(f) {
-		return wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedFeature), Reason: "this program does not support it"}}
+		reason := "this program does not support it"
+		if f.AppVersion() > 0 {
+			reason = fmt.Sprintf("its program has version %d", m.cfg.Features.AppVersion())
+		}
+		return wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedFeature), Reason: reason}}
 	}
 	if !m.state.Features.Has(f) {
 		next := m.state
@@ -60,6 +77,10 @@ func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
 // checkFeatures returns a refusal code and an explanation if the peer lacks a required
 // feature.
 func (v *View) checkFeatures(peer wire.Hello) (wire.RefusalCode, string) {
+	if required, has := v.required.AppVersion(), peer.Features.AppVersion(); has < required {
+		return wire.RefusedFeature, fmt.Sprintf("the cluster requires application version %d, but the program of %s has version %d",
+			required, peer.Self.Name, has)
+	}
 	missing := v.required.Without(peer.Features)
 	if len(missing) == 0 {
 		return "", ""
