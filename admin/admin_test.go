@@ -2,8 +2,6 @@ package admin_test
 
 import (
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,11 +31,7 @@ func withCluster(t *testing.T, test func(*testing.T, *fixture)) {
 			disk := func() admin.DiskUsage { return admin.DiskUsage{Store: int64(name[1])} }
 			h := admin.NewHandler(admin.Config{Node: f.Member(name).Node, Disk: disk, RequestType: 'a'})
 			mux.Handle('a', h.Answer)
-			f.clients[name] = &admin.Client{Addr: name, Do: func(r *http.Request) (*http.Response, error) {
-				w := httptest.NewRecorder()
-				h.ServeHTTP(w, r)
-				return w.Result(), nil
-			}}
+			f.clients[name] = clientOf(h)
 		}
 		time.Sleep(time.Second) // the status shows the followers' progress after a tick
 		f.leader = f.Leader(t.Context()).Name

@@ -16,7 +16,7 @@ import (
 // is an [*Error]. After any other error, it is unknown whether a change was made.
 type Client struct {
 	Addr           string // the member's client address: host:port, or https://host:port
-	User, Password string // for changes while authentication is enabled
+	User, Password string // sent with changes, and with reads that are refused without them
 
 	// Do sends a request. Default: the method of [http.DefaultClient].
 	Do func(*http.Request) (*http.Response, error)
@@ -46,14 +46,19 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	if err != nil {
 		return err
 	}
-	if c.User != "" && method != http.MethodGet { // reading needs no user
+	if c.User != "" && method != http.MethodGet { // reading usually needs no user
 		req.SetBasicAuth(c.User, c.Password)
 	}
 	do := c.Do
 	if do == nil {
 		do = http.DefaultClient.Do
 	}
-	resp, err := do(req)
+	resp, err := do(req.Clone(ctx))
+	if err == nil && resp.StatusCode == http.StatusUnauthorized && c.User != "" && method == http.MethodGet {
+		resp.Body.Close()
+		req.SetBasicAuth(c.User, c.Password) // the program authenticates all requests
+		resp, err = do(req)
+	}
 	if err != nil {
 		return err
 	}
@@ -71,8 +76,14 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	} else {
 		err = fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(b[:min(len(b), 200)]))
 	}
+	if code, ok := denials[resp.StatusCode]; ok { // from a program's own authentication, or from a proxy
+		return &Error{Code: code, Message: fmt.Sprintf("the server at %s has refused the request: %v", c.Addr, err), Outcome: DidNotHappen}
+	}
 	return fmt.Errorf("the server at %s is not the client port of a member, or lacks this route: %w", c.Addr, err)
 }
+
+// denials maps the HTTP status of a refused caller to a value of Error.Code.
+var denials = map[int]string{http.StatusUnauthorized: CodeUnauthenticated, http.StatusForbidden: CodePermissionDenied}
 
 // query returns a query with one parameter, or "" if the value is empty.
 func query(name, value string) string {

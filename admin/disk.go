@@ -3,9 +3,13 @@ package admin
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 )
+
+// diskTimeout is how long a request waits for a measurement. It is below the default of Config.PeerTimeout.
+const diskTimeout = 800 * time.Millisecond
 
 // DiskUsage is the response to GET /v1/disk. It is not part of the status, because measuring can block
 // while a disk stalls.
@@ -40,7 +44,10 @@ func (h *Handler) disk(ctx context.Context, r *http.Request) (any, error) {
 
 func (h *Handler) ownDisk() (d DiskUsage) {
 	if h.cfg.Disk != nil {
-		d = h.cfg.Disk()
+		var ok bool
+		if d, ok = h.measuring.Do(diskTimeout, h.cfg.Disk); !ok {
+			d.Err = "the disk does not respond"
+		}
 	}
 	d.ID = h.node.Status().Self.ID
 	return d

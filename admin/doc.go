@@ -1,6 +1,13 @@
 // Package admin is the HTTP API for operators: the routes under /v1/ that `muster status`, `muster
 // why` and the other commands use. docs/api.md is the reference.
 //
-// [Handler] serves the routes for a node, and [Client] calls them. The handler and the client method
-// of each route are in the same file.
+// A program that embeds muster serves the routes with [Attach]:
+//
+//	routes := admin.Attach(&cfg)
+//	node, err := muster.Start(ctx, cfg, machine)
+//	…
+//	http.Handle("/v1/", routes.ReadOnly(node))
+//
+// [NewHandler] is for programs that need other timeouts or further routes. [Client] calls the routes.
+// The handler and the client method of each route are in the same file.
 package admin

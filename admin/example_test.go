@@ -23,7 +23,7 @@ func ExampleClient() {
 	fmt.Println(done.Done)
 }
 
-// With this, `muster status --endpoint 127.0.0.1:2379` works against the program.
+// NewHandler leaves the events and the requests between members to the program. Attach takes care of both.
 func ExampleNewHandler() {
 	var (
 		cfg     muster.Config

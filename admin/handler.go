@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Node has the methods of *muster.Node that a [Handler] uses. More may be added, so a program that
@@ -56,9 +57,11 @@ type Handler struct {
 	cfg  Config
 	node Node
 	mux  http.ServeMux
+
+	measuring wait.Shared[DiskUsage]
 }
 
-// NewHandler returns a handler with the routes that every node has.
+// NewHandler returns a handler with the routes that every node has. Most programs use [Attach] instead.
 func NewHandler(cfg Config) *Handler {
 	cfg.Timeout, cfg.PeerTimeout = cmp.Or(cfg.Timeout, 7*time.Second), cmp.Or(cfg.PeerTimeout, time.Second)
 	h := &Handler{cfg: cfg, node: cfg.Node}

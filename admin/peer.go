@@ -60,6 +60,9 @@ func ask[T any](ctx context.Context, h *Handler, m cluster.Member, path string) 
 		}
 		return body, err
 	}
+	if errors.Is(err, muster.ErrRefused) {
+		return body, fmt.Errorf("%w at %s: the member is starting, or its program has no admin handler", errNoAnswer, m.PeerAddr)
+	}
 	if err != nil {
 		return body, h.noAnswer(m.PeerAddr, err)
 	}

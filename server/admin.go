@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/singleflight"
-
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
@@ -22,24 +20,13 @@ import (
 // peerTimeout is how long a member waits for the status of another. Tests raise it.
 var peerTimeout = time.Second
 
-// diskTimeout is how long a request waits for a measurement of the disk. It is below peerTimeout.
-const diskTimeout = 800 * time.Millisecond
-
 // newAdmin returns the handler of the routes under /v1/.
 func (s *Server) newAdmin(network address.Network) *admin.Handler {
-	var measuring singleflight.Group // so that a stalled disk blocks only one goroutine
 	return admin.NewHandler(admin.Config{
-		Node:    s.node,
-		Timeout: s.cfg.RequestTimeout,
-		Events:  &s.callbacks.events,
-		Disk: func() admin.DiskUsage {
-			select {
-			case r := <-measuring.DoChan("", func() (any, error) { return s.diskUsage(), nil }):
-				return r.Val.(admin.DiskUsage)
-			case <-time.After(diskTimeout):
-				return admin.DiskUsage{Err: "the disk does not respond"}
-			}
-		},
+		Node:        s.node,
+		Timeout:     s.cfg.RequestTimeout,
+		Events:      &s.callbacks.events,
+		Disk:        s.diskUsage,
 		PeerTLS:     s.cfg.peerScheme() == "https",
 		RequestType: service.AdminRequest,
 		PeerTimeout: peerTimeout,

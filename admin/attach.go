@@ -1,0 +1,105 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// attachedRequest is the type of the requests between members that use [Attach]. It must never change.
+const attachedRequest = 0xff
+
+// attachedPrefix is how these requests begin. The program may use the same type for other requests.
+var attachedPrefix = append([]byte{attachedRequest}, "/v1/"...)
+
+// Routes makes the HTTP handlers for one node. [Attach] returns it. Its methods are safe for concurrent use.
+type Routes struct {
+	events  Recorder
+	peerTLS bool
+	handler atomic.Pointer[Handler] // responds to other members; nil until the node is known
+}
+
+// Attach prepares the configuration of a node for the routes under /v1/. Call it before [muster.Start], and
+// when cfg is otherwise complete: it wraps cfg.OnEvent and cfg.Answer. Each node needs its own call.
+//
+// After the start, call [Routes.ReadOnly] or [Routes.ReadWrite] on every member, even on one that serves
+// no HTTP: from then on the member tells the others its status. Members use the peer connections for
+// that, so they need no ClientAdvertise.
+func Attach(cfg *muster.Config) *Routes {
+	tls := cfg.PeerTLS
+	r := &Routes{peerTLS: tls.CertFile != "" || tls.Source != nil || tls.Auto}
+	onEvent, answer := cfg.OnEvent, cfg.Answer
+	cfg.OnEvent = func(e event.Event) {
+		r.events.Add(e)
+		if onEvent != nil {
+			onEvent(e)
+		}
+	}
+	cfg.Answer = func(ctx context.Context, from cluster.NodeID, request []byte) ([]byte, error) {
+		if !bytes.HasPrefix(request, attachedPrefix) {
+			if answer == nil {
+				return nil, fmt.Errorf("%w: this member has no Config.Answer", muster.ErrRefused)
+			}
+			return answer(ctx, from, request)
+		}
+		h := r.handler.Load()
+		if h == nil {
+			return nil, fmt.Errorf("%w: this member has no admin handler yet", muster.ErrRefused)
+		}
+		return h.Answer(ctx, from, request[1:])
+	}
+	return r
+}
+
+// ReadOnly returns a handler for the path /v1/ that shows the cluster and refuses all changes. The
+// commands status, why, members, plan and policy work with it. The handler does not authenticate. It shows
+// names, addresses and events, but no commands and no state.
+func (r *Routes) ReadOnly(node *muster.Node) http.Handler {
+	h := r.newHandler(node)
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if req.Method != http.MethodGet && req.Method != http.MethodHead {
+			deny(w, "this endpoint is read-only; changes need one that the program serves with admin.Routes.ReadWrite")
+			return
+		}
+		h.ServeHTTP(w, req)
+	})
+}
+
+// ReadWrite is like [Routes.ReadOnly], but its handler also accepts the POST requests that change the
+// cluster, except from pages of other web sites. Whoever reaches the handler can remove members. So put
+// authentication in front of it, or serve it at an address that only operators reach.
+func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
+	protection := http.NewCrossOriginProtection()
+	protection.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		deny(w, "a page of another web site may not change the cluster")
+	}))
+	return protection.Handler(r.newHandler(node))
+}
+
+func (r *Routes) newHandler(node *muster.Node) *Handler {
+	h := NewHandler(Config{
+		Node:        node,
+		Events:      &r.events,
+		PeerTLS:     r.peerTLS,
+		RequestType: attachedRequest,
+		Disk: func() DiskUsage {
+			free, total, err := node.DiskSpace()
+			if err != nil {
+				return DiskUsage{Err: err.Error()}
+			}
+			return DiskUsage{Free: free, Total: total}
+		},
+	})
+	r.handler.Store(h)
+	return h
+}
+
+func deny(w http.ResponseWriter, message string) {
+	WriteJSON(w, http.StatusForbidden, Error{Code: CodePermissionDenied, Message: message, Outcome: DidNotHappen})
+}
