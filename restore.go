@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
-// Restoration is the result of Restore.
+// Restoration is the result of Restore and RestoreFrom.
 type Restoration struct {
 	Dir       string            `json:"dir"`
 	Name      string            `json:"name"`
@@ -21,10 +21,10 @@ type Restoration struct {
 	Backup    string            `json:"backup"`     // equal on nodes that can found a cluster together
 }
 
-// RestoreOptions are the options of Restore. The zero value is valid.
+// RestoreOptions are the options of Restore and RestoreFrom. The zero value is valid.
 type RestoreOptions struct {
 	Name    string // name of the member, as in Config. Default: the host name
-	Cluster string // name of the new cluster, as in Config. Default "muster"
+	Cluster string // name of the new cluster, as in Config. Default "muster", or with RestoreFrom the old name
 
 	// Source identifies the content of the backup, for example by its checksum. Nodes found a
 	// cluster together only if it is equal, so equal values must mean equal states. Default: a
@@ -46,6 +46,8 @@ type RestoreOptions struct {
 // [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
 // refused.
 //
+// For a backup that [Node.Backup] has written, use [RestoreFrom].
+//
 // The callback image is called with an empty directory. The callback writes the same files
 // there as [statemachine.Machine.Checkpoint], and returns the index of that state, which is
 // at least 2.
@@ -54,21 +56,33 @@ type RestoreOptions struct {
 // an error or a crash, no node starts with it, and Restore can be called again. Errors: ErrData,
 // ErrDisk, ErrConfig, and those of image.
 func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
-	if opt.Name == "" {
-		host, err := os.Hostname()
-		if err != nil {
-			return Restoration{}, fmt.Errorf("%w: this machine has no host name; set RestoreOptions.Name: %w", ErrConfig, err)
-		}
-		opt.Name = host
+	opt.Cluster = cmp.Or(opt.Cluster, "muster")
+	checked, err := opt.check(dir)
+	if err != nil {
+		return Restoration{}, err
 	}
-	seeds := addrs(opt.Seeds)
-	for _, seed := range seeds {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
-			return Restoration{}, fmt.Errorf("%w: RestoreOptions.Seeds: %w", ErrConfig, err)
-		}
-	}
-	r, err := recovery.Restore(dir, recovery.RestoreOptions{
-		Name: opt.Name, Cluster: cmp.Or(opt.Cluster, "muster"), Source: opt.Source, Seeds: seeds,
-	}, image)
+	r, err := recovery.Restore(dir, checked, image)
 	return Restoration(r), classify(err)
+}
+
+// check returns the options for a restore to dir with the default name filled in, or an ErrConfig.
+func (opt RestoreOptions) check(dir string) (recovery.RestoreOptions, error) {
+	out := recovery.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster, Source: opt.Source, Seeds: addrs(opt.Seeds)}
+	var faults []error
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	if dir == "" {
+		fault("no directory to restore to")
+	}
+	if out.Name == "" {
+		var err error
+		if out.Name, err = os.Hostname(); err != nil {
+			fault("this machine has no host name; set RestoreOptions.Name: %w", err)
+		}
+	}
+	for _, seed := range out.Seeds {
+		if _, _, err := net.SplitHostPort(seed); err != nil {
+			fault("RestoreOptions.Seeds: %w", err)
+		}
+	}
+	return out, configError(faults)
 }

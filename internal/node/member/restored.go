@@ -32,6 +32,9 @@ func BackupID(snap *snapshot.Snapshot, source string) (string, error) {
 		}
 		source = string(digest)
 	}
+	if required := snap.Membership.Features; len(required) > 0 {
+		source += fmt.Sprintf(" %q", required) // founders must agree on them
+	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", snap.Index, source))
 	return hex.EncodeToString(sum[:12]), nil
 }
@@ -107,7 +110,9 @@ func (m *Member) recordFounders() error {
 	if err != nil {
 		return err
 	}
-	return m.disk.Snapshots.SetMembers(m.disk.Snapshots.Newest(), meta.ConfState, meta.Membership)
+	snap := m.disk.Snapshots.Newest()
+	meta.Membership.Features = snap.Membership.Features
+	return m.disk.Snapshots.SetMembers(snap, meta.ConfState, meta.Membership)
 }
 
 // dropRestored empties the log and deletes the restored snapshot, so that the node starts like

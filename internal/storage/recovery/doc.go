@@ -1,6 +1,6 @@
 // Package recovery works on the data directory of a stopped member. [Inspect] reports what
 // it holds, [ForceNew] re-forms a cluster around the member after the majority was lost,
-// and [Restore] creates a directory for a new cluster from a backup.
+// and [Restore] and [RestoreFrom] create a directory for a new cluster from a backup.
 //
 // The functions lock the directory, so they fail while the node runs. They don't open the
 // state machine. The operator decides which member to use, and whether the others are lost.

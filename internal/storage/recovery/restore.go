@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/rand"
 	"fmt"
+	"io"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -24,6 +25,8 @@ type RestoreOptions struct {
 	Cluster string   // name of the new cluster
 	Source  string   // identifies the content of the backup; "": the files that the callback writes do
 	Seeds   []string // see [member.Restored]
+
+	Features cluster.Features // that the new cluster requires
 }
 
 // Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
@@ -54,7 +57,7 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 		_, _ = rand.Read(nonce) // never fails
 		raw := wire.Genesis{Protocol: wire.GenesisProtocol, Cluster: opt.Cluster, Founders: []wire.Identity{self}, Nonce: nonce}.Encode()
 		out.ID, out.ClusterID = self.NodeID, wire.GenesisID(raw)
-		snap, err := found(d, raw, write)
+		snap, err := found(d, raw, opt.Features, write)
 		if err != nil {
 			return err
 		}
@@ -68,15 +71,34 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 			},
 			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds},
 			Begun:    true,
+			Features: opt.Features,
 		})
 	})
 	return out, err
 }
 
+// RestoreFrom is like [Restore] for a backup that [snapshot.Snapshot.WriteBackup] has written. It
+// takes the required features from the backup, and the name of the cluster too if opt has none.
+// It also returns [snapshot.ErrBadBackup] and the errors of r.
+func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restored, error) {
+	b, err := snapshot.ReadBackup(r)
+	if err != nil {
+		return Restored{}, err
+	}
+	if b.Index <= member.GenesisIndex || b.Index > maxRestoredIndex {
+		return Restored{}, fmt.Errorf("%w: it has the index %d", snapshot.ErrBadBackup, b.Index)
+	}
+	opt.Cluster, opt.Features = cmp.Or(opt.Cluster, b.Membership.Cluster), b.Membership.Features
+	return Restore(dir, opt, func(files string) (uint64, error) { return b.Index, b.Extract(cmp.Or(opt.FS, fsys.OS), files) })
+}
+
+// maxRestoredIndex is the highest index of a backup. It leaves room for the log that follows.
+const maxRestoredIndex = 1 << 62
+
 // found writes the first snapshot and the log of a new cluster, and returns the
 // snapshot. raw is the encoded genesis record, which names the first member.
 // write is the callback of [Restore].
-func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (*snapshot.Snapshot, error) {
+func found(d *datadir.Dir, raw []byte, required cluster.Features, write func(string) (uint64, error)) (*snapshot.Snapshot, error) {
 	meta, err := member.GenesisMeta(raw, wire.GenesisID(raw))
 	if err != nil {
 		return nil, err
@@ -97,7 +119,7 @@ func found(d *datadir.Dir, raw []byte, write func(string) (uint64, error)) (*sna
 	case index <= member.GenesisIndex:
 		return nil, fmt.Errorf("the snapshot has index %d, but a snapshot with data has an index of at least 2", index)
 	}
-	meta.Index = index
+	meta.Index, meta.Membership.Features = index, required
 	snap, err := draft.Commit(meta)
 	if err != nil {
 		return nil, err

@@ -41,4 +41,8 @@
 // continues at the same place. That of another snapshot starts anew.
 //
 // With [Store.Fetch] and [Serve], the receiver opens the connection and sends "want" first.
+//
+// # Backup
+//
+// [Snapshot.WriteBackup] writes a snapshot to one stream, and [ReadBackup] reads it.
 package snapshot

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"path/filepath"
 )
 
@@ -66,18 +68,52 @@ func (s *Store) CheckOnce(snap *Snapshot, pace Pace) error {
 
 // verifyFiles reads all files. It returns ErrDamaged if one differs from the manifest.
 func (s *Snapshot) verifyFiles(pace Pace) error {
+	buf := buffer(s.Size() + 1)
 	for _, f := range s.Files {
+		// The wait comes before the file is opened, so that it doesn't keep a deleted file on disk.
 		if err := pace(int(min(f.Size, 1<<30))); err != nil {
 			return err
 		}
-		name := filepath.Join(s.Dir(), f.Path)
-		size, sum, err := s.disk.checksum(name, f.Size+1, false)
-		if err != nil {
-			return readError(err)
+		if err := s.copyFile(discardUntil(pace), f, buf); err != nil {
+			return err
 		}
-		if size != f.Size || sum.Sum32() != f.CRC32C {
-			return changed(name, f, size, sum.Sum32())
+	}
+	return nil
+}
+
+// discardUntil discards what is written to it until the Pace ends the verification.
+type discardUntil Pace
+
+func (pace discardUntil) Write(p []byte) (int, error) { return len(p), pace(0) }
+
+// copyFile writes the content of a file to w. It returns ErrDamaged if the file differs from the
+// manifest, possibly after it has written all of it.
+func (s *Snapshot) copyFile(w io.Writer, f File, buf []byte) error {
+	name := filepath.Join(s.Dir(), f.Path)
+	file, err := s.disk.fs.Open(name)
+	if err != nil {
+		return readError(storageError(err))
+	}
+	defer file.Close()
+	sum, size := crc32.New(castagnoli), int64(0)
+	for size <= f.Size {
+		n, err := file.Read(buf)
+		if err != nil && err != io.EOF {
+			return readError(storageError(err))
 		}
+		sum.Write(buf[:n])
+		size += int64(n)
+		if n > 0 {
+			if _, err := w.Write(buf[:n]); err != nil {
+				return err
+			}
+		}
+		if err == io.EOF {
+			break
+		}
+	}
+	if size != f.Size || sum.Sum32() != f.CRC32C {
+		return changed(name, f, size, sum.Sum32())
 	}
 	return nil
 }

@@ -1,0 +1,67 @@
+package muster
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/musterhq/muster/internal/storage/recovery"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+)
+
+// ErrBadBackup means that the input of [RestoreFrom] is truncated or damaged, or was not written
+// by [Node.Backup].
+var ErrBadBackup = snapshot.ErrBadBackup
+
+// BackupInfo describes a backup that [Node.Backup] has written.
+type BackupInfo struct {
+	Index      uint64 `json:"index"`       // of the last log entry that the backup contains
+	Size       int64  `json:"size"`        // in bytes
+	AppVersion int    `json:"app_version"` // that a program needs to use the backup; see [Node.RequireVersion]
+}
+
+// Backup writes a backup of the state machine to w, for [RestoreFrom]. The backup contains every
+// command that was committed before the call. It can be taken on any member that reaches a
+// quorum, and several backups can be taken at the same time.
+//
+// The member takes a snapshot, unless its last one is new enough, verifies it, and copies its
+// files to w. A slow w delays nothing else, but keeps that snapshot on disk. The backup has
+// checksums; it is neither compressed nor encrypted. Backup doesn't flush, sync or close w.
+//
+// Backup returns when ctx ends or the node stops, even if w blocks. It then sets the write
+// deadline of a blocked w that has a method SetWriteDeadline. Otherwise that one call of Write
+// continues after Backup has returned, and the caller should end it by closing w.
+//
+// After an error, discard what was written. Errors: those of w and of [Node.ReadIndex], ErrDiskFull
+// if there is no space for a snapshot, and ErrData if the snapshot is damaged while it is copied.
+func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
+	meta, size, err := n.node().Backup(ctx, w)
+	switch {
+	case errors.Is(err, snapshot.ErrDamaged):
+		return BackupInfo{}, classify(err)
+	case err != nil: // not classified: a full disk behind w is no ErrDisk of this node
+		return BackupInfo{}, err
+	}
+	return BackupInfo{Index: meta.Index, Size: size, AppVersion: meta.Membership.Features.AppVersion()}, nil
+}
+
+// RestoreFrom is like [Restore] for a backup that [Node.Backup] has written. It reads r once, to
+// its end. It needs no state machine: Start gives the restored state to the machine.
+//
+// The new cluster requires the same features and application version as the old one did, so a
+// program that is too old can't open dir. The members of the old cluster and the settings of
+// [Node.SetPolicy] are not restored. The default of opt.Cluster is the name of the old cluster.
+//
+// Errors: [ErrBadBackup], those of r, and those of Restore. After an error no node starts with
+// a part of the backup, and RestoreFrom can be called again.
+func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, error) {
+	checked, err := opt.check(dir)
+	if err != nil {
+		return Restoration{}, err
+	}
+	restored, err := recovery.RestoreFrom(dir, checked, r)
+	if err != nil {
+		return Restoration{}, classify(err)
+	}
+	return Restoration(restored), nil
+}

@@ -1,0 +1,131 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+const (
+	// snapshotPoll is how often a backup checks whether its snapshot has been taken.
+	snapshotPoll = 20 * time.Millisecond
+	// writeGrace is how long a backup that has to end waits for a Write in flight.
+	writeGrace = 250 * time.Millisecond
+)
+
+// Backup writes a snapshot with everything that was committed before the call to w. It returns
+// the description of the snapshot and the number of bytes written; see muster.Node.Backup.
+func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, size int64, err error) {
+	index, err := n.ReadIndex(ctx)
+	if err != nil {
+		return meta, 0, err
+	}
+	running, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.ctx, cancel)()
+	snap, err := n.intactSnapshot(running, index)
+	if err == nil {
+		size, err = snap.WriteBackup(&contextWriter{running, w})
+	}
+	switch {
+	case err == nil:
+		return snap.Meta, size, nil
+	case ctx.Err() != nil:
+		err = ctx.Err()
+	case n.ctx.Err() != nil:
+		err = n.stoppedErr()
+	default:
+		n.suspectSnapshot(err)
+	}
+	return meta, 0, fmt.Errorf("back up the state at index %d: %w", index, err)
+}
+
+// intactSnapshot returns a verified snapshot with at least the given index, which is kept until
+// ctx ends. If the current snapshot is damaged, it waits for the one that replaces it.
+func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snapshot, error) {
+	earlier := n.live.view.Load().SnapshotErr
+	for {
+		verified := make(chan error, 1)
+		snap, err := onLoop(ctx, n, func() *snapshot.Snapshot {
+			snap, release := n.m.SnapshotFor(index)
+			if snap != nil {
+				context.AfterFunc(ctx, release)
+				// Verify calls the state machine, so Close must wait for it.
+				n.wg.Go(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
+			}
+			return snap
+		})
+		if err != nil {
+			return nil, err
+		}
+		if snap != nil {
+			fault, err := receive(ctx, n, verified)
+			if err = cmp.Or(err, fault); !n.suspectSnapshot(err) {
+				return snap, err
+			}
+			index = snap.Index + 1
+		}
+		// The member tries again after any failure, but these two don't end by themselves.
+		switch err := n.live.view.Load().SnapshotErr; {
+		case errors.Is(err, earlier):
+		case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
+			return nil, fmt.Errorf("%w: %w", ErrDiskFull, err)
+		case errors.Is(err, snapshot.ErrInvalid):
+			return nil, err
+		}
+		if err := wait.Sleep(ctx, snapshotPoll); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// contextWriter is a writer whose Write returns when ctx ends, even if w blocks. It must not be
+// used after an error, and neither may the bytes of that Write.
+type contextWriter struct {
+	ctx context.Context
+	w   io.Writer
+}
+
+func (c *contextWriter) Write(p []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	var n int
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if n, err = c.w.Write(p); err == nil && n < len(p) {
+			err = io.ErrShortWrite
+		}
+	}()
+	select {
+	case <-done:
+		return n, err
+	case <-c.ctx.Done():
+	}
+	// The caller may use w as soon as Backup returns, so the Write should have ended by then.
+	if d, ok := c.w.(interface{ SetWriteDeadline(time.Time) error }); !closedWithin(done, writeGrace) && ok {
+		if d.SetWriteDeadline(time.Now()) == nil {
+			closedWithin(done, writeGrace)
+		}
+	}
+	return 0, c.ctx.Err()
+}
+
+// closedWithin waits until c is closed or the timeout has passed, and reports whether c is closed.
+func closedWithin(c <-chan struct{}, timeout time.Duration) bool {
+	select {
+	case <-c:
+		return true
+	case <-time.After(timeout):
+		return false
+	}
+}
