@@ -1,0 +1,200 @@
+package typed
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"time"
+)
+
+// This file has the two tables that recognize a repeated command. Whether a table knows a command
+// depends only on the log. The stored outcomes don't: versions of a program may encode the same
+// result differently. So outcomes are not hashed, and their size never decides what is forgotten.
+
+const (
+	// maxSlots limits the concurrent calls of Submit on one replica. Further calls wait.
+	maxSlots = 1 << 16
+	// maxSessions is the number of sessions that are remembered.
+	maxSessions = 64
+)
+
+// A session holds the last commands that one Replica has submitted without a key. Each call of
+// Submit has a slot to itself until it returns, and the commands of a slot have increasing
+// numbers. So only the last command of a slot can still be retried.
+type session[R any] struct {
+	lastSeq uint64 // sequence number of the last command
+	slots   []slotRecord[R]
+}
+
+type slotRecord[R any] struct {
+	number  uint64
+	outcome outcome[R]
+}
+
+// outcome is what the apply function has returned. It shares no memory with the state.
+type outcome[R any] struct {
+	isValue bool // the outcome is value, whose type is flat
+	value   R
+	stored  []byte // see storedResult; never changed
+}
+
+// sessionTable holds the sessions that were used most recently.
+type sessionTable[R any] struct {
+	byID      map[uint64]*session[R]
+	forgotten uint64 // highest sequence number in a session that was removed
+}
+
+// last returns the last command of a slot, or a record with the number 0.
+func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
+	if s := t.byID[id]; s != nil && slot < len(s.slots) {
+		return s.slots[slot]
+	}
+	return slotRecord[R]{}
+}
+
+// add records the command with the sequence number seq.
+func (t *sessionTable[R]) add(e *envelope, seq uint64, o outcome[R]) {
+	s := t.byID[e.session]
+	if s == nil {
+		if len(t.byID) == maxSessions {
+			t.removeOldest()
+		}
+		s = new(session[R])
+		t.byID[e.session] = s
+	}
+	if missing := e.slot + 1 - len(s.slots); missing > 0 {
+		s.slots = append(s.slots, make([]slotRecord[R], missing)...)
+	}
+	s.lastSeq, s.slots[e.slot] = seq, slotRecord[R]{e.number, o}
+}
+
+func (t *sessionTable[R]) removeOldest() {
+	ids := slices.Sorted(maps.Keys(t.byID))
+	oldest := ids[0]
+	for _, id := range ids {
+		if t.byID[id].lastSeq < t.byID[oldest].lastSeq {
+			oldest = id
+		}
+	}
+	t.forgotten = max(t.forgotten, t.byID[oldest].lastSeq)
+	delete(t.byID, oldest)
+}
+
+func (t *sessionTable[R]) clone() sessionTable[R] {
+	c := sessionTable[R]{byID: make(map[uint64]*session[R], len(t.byID)), forgotten: t.forgotten}
+	for id, s := range t.byID {
+		c.byID[id] = &session[R]{s.lastSeq, slices.Clone(s.slots)}
+	}
+	return c
+}
+
+func (t *sessionTable[R]) hash() uint64 {
+	sum := t.forgotten
+	for id, s := range t.byID {
+		h := mix(id, s.lastSeq)
+		for i := range s.slots {
+			h = mix(h, s.slots[i].number)
+		}
+		sum += h
+	}
+	return sum
+}
+
+// keyHash is the beginning of the SHA-256 of an idempotency key.
+type keyHash [16]byte
+
+type keyRecord struct {
+	key    keyHash
+	digest uint64 // hash of the command
+	seq    uint64
+	added  uint64 // keyTable.elapsed at that time
+}
+
+func (k keyRecord) hash() uint64 {
+	return mix(mix(binary.BigEndian.Uint64(k.key[:]), k.digest), mix(k.seq, k.added))
+}
+
+// keyTable holds the idempotency keys, oldest first. Elements of its slices never change, so a
+// copy of the struct is a snapshot of everything but positions.
+type keyTable struct {
+	records   []keyRecord
+	outcomes  [][]byte // of the last len(outcomes) records
+	bytes     int      // total size of outcomes
+	dropped   int      // size of the outcomes that were dropped since outcomes was copied
+	sum       uint64   // of the hashes of records
+	forgotten uint64   // sequence number of the last record that was removed
+
+	// elapsed measures the age of keys, in nanoseconds. It advances with the replicated time, but
+	// only by limited steps, so that a wrong clock can't make the keys expire. It may wrap around.
+	elapsed  uint64
+	lastTime int64 // the replicated time at the last step
+
+	positions map[keyHash]uint64 // index in records, plus removed
+	removed   uint64
+}
+
+// find returns the record of a key and its stored outcome.
+func (t *keyTable) find(key keyHash) (record keyRecord, stored []byte, ok bool) {
+	position, ok := t.positions[key]
+	if !ok {
+		return record, nil, false
+	}
+	i := int(position - t.removed)
+	if j := i - (len(t.records) - len(t.outcomes)); j >= 0 {
+		stored = t.outcomes[j]
+	}
+	return t.records[i], stored, true
+}
+
+// expire removes the keys that are older than window at the replicated time now.
+func (t *keyTable) expire(now int64, window time.Duration) {
+	// A key is kept for two steps more than the window. One step is for a clock that jumps forward.
+	// The other is for a key that was added while the replicated time was behind.
+	maxStep := uint64(window / 8)
+	t.elapsed += min(uint64(now-t.lastTime), maxStep)
+	t.lastTime = now
+	for len(t.records) > 0 && t.elapsed-t.records[0].added > uint64(window)+2*maxStep {
+		t.removeOldest()
+	}
+}
+
+// add adds a key that is not in the table, and removes keys and outcomes above the limits.
+func (t *keyTable) add(record keyRecord, stored []byte, maxKeys, maxBytes int) {
+	if len(stored) > maxBytes {
+		stored = nil
+	}
+	t.positions[record.key] = t.removed + uint64(len(t.records))
+	t.records, t.sum = append(t.records, record), t.sum+record.hash()
+	t.outcomes, t.bytes = append(t.outcomes, stored), t.bytes+len(stored)
+	for len(t.records) > maxKeys {
+		t.removeOldest()
+	}
+	for t.bytes > maxBytes {
+		t.dropOutcome()
+	}
+}
+
+func (t *keyTable) removeOldest() {
+	if len(t.outcomes) == len(t.records) {
+		t.dropOutcome()
+	}
+	oldest := t.records[0]
+	delete(t.positions, oldest.key)
+	t.records, t.sum, t.forgotten = t.records[1:], t.sum-oldest.hash(), oldest.seq
+	t.removed++
+}
+
+// dropOutcome drops the oldest outcome.
+func (t *keyTable) dropOutcome() {
+	size := len(t.outcomes[0])
+	t.outcomes, t.bytes, t.dropped = t.outcomes[1:], t.bytes-size, t.dropped+size
+	// The array still refers to the dropped outcomes. They can't be cleared, because a snapshot
+	// may be reading them.
+	if t.dropped > t.bytes/2+1<<20 {
+		t.outcomes, t.dropped = slices.Clone(t.outcomes), 0
+	}
+}
+
+func (t *keyTable) hash() uint64 {
+	return mix(mix(t.sum, t.forgotten), mix(t.elapsed, uint64(t.lastTime)))
+}

@@ -1,0 +1,66 @@
+// Package typed replicates a Go value. A program supplies three types, for its state, its commands
+// and their results, and one function that applies a command:
+//
+//	type Stock struct{ Items map[string]int }
+//	type Change struct{ Item string; By int }
+//
+//	func (s *Stock) Apply(c Change, _ typed.Info) (int, error) {
+//		if s.Items[c.Item]+c.By < 0 {
+//			return 0, ErrSoldOut
+//		}
+//		s.Items[c.Item] += c.By
+//		return s.Items[c.Item], nil
+//	}
+//
+//	stock, err := typed.Start(ctx, cfg, (*Stock).Apply, nil)
+//	left, err := stock.Submit(ctx, Change{"tea", -1})
+//	err = stock.Read(ctx, func(s *Stock) { left = s.Items["tea"] })
+//
+// The package encodes, locks, takes snapshots, retries, and applies each command exactly once.
+//
+// # The apply function
+//
+// Every member calls the apply function with the same commands in the same order, one at a time,
+// and again for the commands in its log after a restart. The function must be deterministic: it
+// takes the time and unique numbers from [Info], doesn't depend on the order of a map, and does no
+// I/O. It gets a decoded copy of the command, which it may keep in the state.
+//
+// To reject a command, the function returns an error; see [ErrRejected]. Changes are not undone,
+// so it should check the command before it changes the state. See [ErrPanicked] for panics.
+//
+// # The types
+//
+// The state begins as its zero value, except that maps in its exported fields are empty instead of
+// nil. It is kept in memory. No two pointers, maps or slices in it may refer to the same memory,
+// because they would not after a snapshot.
+//
+// Values are encoded by their methods MarshalBinary and UnmarshalBinary if they have them, and
+// otherwise by [Options.Codec] or as JSON. [Start] refuses types of which JSON would lose a part,
+// such as unexported fields and interfaces. With JSON, strings must be valid UTF-8 and numbers
+// finite. A member that can't encode its state stops.
+//
+// These methods are optional:
+//
+//	func (s *State) Clone() *State
+//	func (s *State) Hash() (uint64, error)
+//	func (c Command) MinVersion() int
+//
+// Clone returns a copy that later commands don't change. With it, snapshots are written and hashes
+// computed while further commands are applied. Without it, a member pauses to write a snapshot.
+//
+// Hash replaces the hash by which the members compare their states; see [statemachine.Hasher].
+// The default covers the exported fields. Of a value that encodes itself, it covers the bytes of
+// the encoding in any order. Without Clone, it covers about 100,000 elements of maps and slices at
+// most, and only the length of a larger map, so that the pause is short.
+//
+// # Upgrades
+//
+// MinVersion returns the application version (see [muster.Config]) that introduced the command.
+// Submitting the command makes the cluster require that version first, which is refused while an
+// older member remains. To change what an existing command does, test [Info.Version].
+//
+// A new version may add fields to all three types. Older members ignore such a field while it is
+// zero or empty. A member stops, and continues after an upgrade, if a command or a snapshot needs a
+// later version or has an unknown field that is not empty; see also [ErrUnknownCommand]. Never
+// remove or rename a field of a command, because the log is applied again after a restart.
+package typed

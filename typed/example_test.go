@@ -1,0 +1,109 @@
+package typed_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/typed"
+)
+
+// Stock is the replicated state.
+type Stock struct{ Items map[string]int }
+
+// Change is a command.
+type Change struct {
+	Item string
+	By   int
+}
+
+var ErrSoldOut = errors.New("sold out")
+
+// Apply applies a change, and returns how many of the item are left.
+func (s *Stock) Apply(c Change, _ typed.Info) (int, error) {
+	if s.Items[c.Item]+c.By < 0 {
+		return 0, fmt.Errorf("%s: %w", c.Item, ErrSoldOut)
+	}
+	s.Items[c.Item] += c.By
+	return s.Items[c.Item], nil
+}
+
+func Example() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "stock")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	// A cluster of three has Seeds instead of Single.
+	cfg := muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true}
+	stock, err := typed.Start(ctx, cfg, (*Stock).Apply, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer stock.Node().Close()
+
+	fmt.Println(stock.Submit(ctx, Change{"tea", 3}))
+	_, err = stock.Submit(ctx, Change{"tea", -5})
+	fmt.Println(err, errors.Is(err, ErrSoldOut), errors.Is(err, typed.ErrRejected))
+
+	if err := stock.Read(ctx, func(s *Stock) { fmt.Println(s.Items) }); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// 3 <nil>
+	// tea: sold out true true
+	// map[tea:3]
+}
+
+// startStock starts a cluster of one member, as the package's example does.
+func startStock() (stock *typed.Replica[Stock, Change, int], stop func()) {
+	dir, err := os.MkdirTemp("", "stock")
+	if err == nil {
+		cfg := muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true}
+		stock, err = typed.Start(context.Background(), cfg, (*Stock).Apply, nil)
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+	return stock, func() { stock.Node().Close(); os.RemoveAll(dir) }
+}
+
+func ExampleReplica_SubmitOnce() {
+	ctx := context.Background()
+	stock, stop := startStock()
+	defer stop()
+
+	fmt.Println(stock.SubmitOnce(ctx, "delivery 17", Change{"tea", 10}))
+	fmt.Println(stock.SubmitOnce(ctx, "delivery 17", Change{"tea", 10})) // a client repeats its request
+	fmt.Println(stock.SubmitOnce(ctx, "delivery 17", Change{"tea", 99}))
+	// Output:
+	// 10 <nil>
+	// 10 <nil>
+	// 0 the idempotency key was used for a different command
+}
+
+// The leader, and no other member, orders tea whenever little is left.
+func ExampleReplica_Wait() {
+	ctx := context.Background()
+	stock, stop := startStock()
+	defer stop()
+
+	go stock.Node().Lead(ctx, func(ctx context.Context, _ uint64) {
+		for stock.Wait(ctx, func(s *Stock) bool { return s.Items["tea"] < 5 }) == nil {
+			if _, err := stock.Submit(ctx, Change{"tea", 20}); err != nil {
+				return // the term is over
+			}
+		}
+	})
+
+	if err := stock.Wait(ctx, func(s *Stock) bool { return s.Items["tea"] > 0 }); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(stock.Submit(ctx, Change{"tea", -1}))
+	// Output: 19 <nil>
+}

@@ -1,0 +1,188 @@
+package typed
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"math"
+	"time"
+)
+
+// commandFormat is the version of the format of a command in the log:
+//
+//	CRC-32C of the rest (4 bytes), format, kind, program, version, time (8 bytes), retryAfter,
+//	kindSession: session (8 bytes), slot, number
+//	kindKey:     key (16 bytes), digest (8 bytes), window, maxKeys
+//	the encoded command
+//
+// Numbers with a stated size are big-endian, and the others are uvarints. Later formats must
+// begin with the checksum and the format too. The checksum tells them from bytes that were passed
+// to Node.Propose directly, which must not stop the members.
+const commandFormat = 1
+
+const (
+	kindSession = 1
+	kindKey     = 2
+)
+
+// envelope is a command with what the members need to apply it exactly once.
+type envelope struct {
+	kind    uint64
+	program int   // application version of the member that has submitted the command
+	version int   // application version that the cluster required at that time
+	time    int64 // that member's clock, in nanoseconds since 1970
+
+	// retryAfter is 0 unless the outcome of an earlier attempt is unknown. Then it is the lowest
+	// sequence number that such an attempt can have got.
+	retryAfter uint64
+
+	session uint64 // see session
+	slot    int
+	number  uint64
+
+	key     keyHash
+	digest  uint64        // hash of the command
+	window  time.Duration // the limits are in the log, so that members with other Options don't diverge
+	maxKeys int
+
+	command []byte
+}
+
+// maxEnvelope is an upper bound of the bytes that an envelope adds to a command.
+const maxEnvelope = 4 + 2 + 8 + 16 + 8 + 5*binary.MaxVarintLen64
+
+var (
+	errMalformed   = errors.New("the data was not written by package typed")
+	errLaterFormat = errors.New("the data was written by a later release of muster; upgrade this member")
+)
+
+func (e *envelope) encode() []byte {
+	var head [maxEnvelope]byte
+	b := appendUvarints(head[:4], commandFormat, e.kind, uint64(e.program), uint64(e.version))
+	b = binary.BigEndian.AppendUint64(b, uint64(e.time))
+	b = appendUvarints(b, e.retryAfter)
+	if e.kind == kindSession {
+		b = binary.BigEndian.AppendUint64(b, e.session)
+		b = appendUvarints(b, uint64(e.slot), e.number)
+	} else {
+		b = binary.BigEndian.AppendUint64(append(b, e.key[:]...), e.digest)
+		b = appendUvarints(b, uint64(e.window), uint64(e.maxKeys))
+	}
+	data := append(append(make([]byte, 0, len(b)+len(e.command)), b...), e.command...)
+	binary.BigEndian.PutUint32(data, crc32.Checksum(data[4:], castagnoli))
+	return data
+}
+
+// decode sets e from data. Afterwards e.command is a part of data.
+func (e *envelope) decode(data []byte) error {
+	if len(data) < 5 || binary.BigEndian.Uint32(data) != crc32.Checksum(data[4:], castagnoli) {
+		return errMalformed
+	}
+	r := reader{data: data[4:]}
+	format := r.uvarint()
+	if format > commandFormat {
+		return errLaterFormat
+	}
+	e.kind, e.program, e.version = r.uvarint(), r.upTo(math.MaxInt), r.upTo(math.MaxInt)
+	e.time, e.retryAfter = int64(r.fixed()), r.uvarint()
+	switch e.kind {
+	case kindSession:
+		e.session, e.slot, e.number = r.fixed(), r.upTo(maxSlots-1), r.uvarint()
+	case kindKey:
+		copy(e.key[:], r.next(len(e.key)))
+		e.digest, e.window, e.maxKeys = r.fixed(), time.Duration(r.uvarint()), r.upTo(math.MaxInt)
+	default:
+		return errMalformed
+	}
+	if r.failed || format != commandFormat || e.window < 0 {
+		return errMalformed
+	}
+	e.command = r.data
+	return nil
+}
+
+func appendUvarints(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+// appendBytes appends the length of data, and data.
+func appendBytes[T string | []byte](b []byte, data T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(data))), data...)
+}
+
+// reader reads the fields of a command or a snapshot. After an error it returns zero values.
+type reader struct {
+	data   []byte
+	failed bool
+}
+
+func (r *reader) fail() { r.data, r.failed = nil, true }
+
+func (r *reader) uvarint() uint64 {
+	x, n := binary.Uvarint(r.data)
+	if n <= 0 {
+		r.fail()
+		return 0
+	}
+	r.data = r.data[n:]
+	return x
+}
+
+// upTo reads a uvarint that must not exceed limit.
+func (r *reader) upTo(limit int) int {
+	x := r.uvarint()
+	if x > uint64(limit) {
+		r.fail()
+		return 0
+	}
+	return int(x)
+}
+
+// count reads the number of the following items, each of which has at least size bytes.
+func (r *reader) count(size int) int { return r.upTo(len(r.data) / size) }
+
+func (r *reader) next(n int) []byte {
+	if n > len(r.data) {
+		r.fail()
+		return nil
+	}
+	b := r.data[:n]
+	r.data = r.data[n:]
+	return b
+}
+
+func (r *reader) fixed() uint64 {
+	if b := r.next(8); b != nil {
+		return binary.BigEndian.Uint64(b)
+	}
+	return 0
+}
+
+// bytes reads what appendBytes wrote.
+func (r *reader) bytes() []byte { return r.next(r.count(1)) }
+
+// A stored outcome is empty if it is lost. Otherwise it begins with one of these bytes.
+const (
+	storedResult    = 1 // followed by the encoded result
+	storedRejection = 2 // followed by the texts of the rejection, each with its length
+)
+
+func (r *rejection) store() []byte {
+	b := []byte{storedRejection}
+	for _, text := range r.texts {
+		b = appendBytes(b, text)
+	}
+	return b
+}
+
+// loadRejection returns a copy of the rejection with the encoded texts.
+func loadRejection(texts []byte) error {
+	var copied rejection
+	for r := (reader{data: texts}); len(r.data) > 0 || len(copied.texts) == 0; {
+		copied.texts = append(copied.texts, string(r.bytes()))
+	}
+	return &copied
+}

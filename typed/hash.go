@@ -1,0 +1,294 @@
+package typed
+
+import (
+	"encoding"
+	"encoding/json"
+	"errors"
+	"hash/crc32"
+	"math"
+	"reflect"
+	"sync"
+	"time"
+)
+
+// A hasher hashes a value by reflection. The hash doesn't depend on the order of maps or of
+// fields. Zero, nil and empty values hash to 0 and add nothing to the hash of a struct, so the
+// hash survives encodings that omit them, and new fields that are not used yet.
+//
+// The hashes of commands are stored in the log, so they must not change.
+type hasher struct {
+	// unordered makes the hash of a value that encodes itself depend only on how often each byte
+	// occurs, because such a value may write a map in any order.
+	unordered bool
+
+	partial bool // a part of the value was left out
+	depth   int
+	err     error
+}
+
+const (
+	// unlimited is the budget with which the whole value is hashed.
+	unlimited = math.MaxInt
+	// pauseBudget is the number of elements that are hashed while no command can be applied.
+	pauseBudget = 100_000
+	// bytesPerElement is the number of bytes of a string that count as one element.
+	bytesPerElement = 256
+	// maxDepth ends the hashing of a value that refers to itself.
+	maxDepth = 100_000
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// mix returns a hash of two numbers.
+func mix(a, b uint64) uint64 {
+	x := (a+0x9e3779b97f4a7c15)*0xbf58476d1ce4e5b9 ^ b
+	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
+	x = (x ^ x>>27) * 0x94d049bb133111eb
+	return x ^ x>>31
+}
+
+// hashBytes returns 0 if b is empty. It uses two CRCs, because processors compute them quickly.
+func hashBytes(b []byte) uint64 {
+	if len(b) == 0 {
+		return 0
+	}
+	return mix(uint64(len(b)), uint64(crc32.Checksum(b, castagnoli))<<32|uint64(crc32.ChecksumIEEE(b)))
+}
+
+// hashString is FNV-1a for a short string, which it doesn't copy.
+func hashString(s string) uint64 {
+	if len(s) == 0 || len(s) > 64 {
+		return hashBytes([]byte(s))
+	}
+	h := uint64(14695981039346656037)
+	for i := range len(s) {
+		h = (h ^ uint64(s[i])) * 1099511628211
+	}
+	return h
+}
+
+// share returns the budget of each of n parts.
+func share(budget, n int) int {
+	if budget == unlimited || n == 0 {
+		return budget
+	}
+	return budget / n
+}
+
+// hash returns the hash of v. It visits about budget elements of maps and slices at most. Which
+// ones depends only on v, so that all members choose the same.
+func (h *hasher) hash(v reflect.Value, budget int) uint64 {
+	if !v.IsValid() || h.err != nil {
+		return 0
+	}
+	if h.depth++; h.depth > maxDepth {
+		h.err = errors.New("the value refers to itself")
+	}
+	defer func() { h.depth-- }()
+	layout := layoutOf(v.Type())
+	if layout.encodesItself && v.CanInterface() {
+		return h.hashEncoded(v, budget)
+	}
+	switch {
+	case v.CanInt():
+		return uint64(v.Int())
+	case v.CanUint():
+		return v.Uint()
+	case v.CanFloat() && v.Float() != 0:
+		return math.Float64bits(v.Float())
+	}
+	var sum uint64
+	switch v.Kind() {
+	case reflect.Bool:
+		if v.Bool() {
+			return 1
+		}
+	case reflect.String:
+		return hashString(v.String()[:h.prefix(v.Len(), budget)])
+	case reflect.Pointer, reflect.Interface:
+		if v.IsNil() {
+			return 0
+		}
+		if budget == 0 && layoutOf(v.Elem().Type()).containers > 0 {
+			h.partial = true
+			return 0
+		}
+		sum = h.hash(v.Elem(), budget)
+		if !h.unordered {
+			return mix(1, sum) // a pointer to an empty struct often selects the kind of a command
+		}
+	case reflect.Struct:
+		for _, f := range layout.fields {
+			if x := h.hash(v.Field(f.index), share(budget, layout.containers)); x != 0 {
+				sum += mix(f.name, x)
+			}
+		}
+	case reflect.Slice, reflect.Array:
+		return h.hashElements(v, budget)
+	case reflect.Map:
+		return h.hashMap(v, budget)
+	}
+	return sum
+}
+
+// prefix returns how many of n bytes are hashed.
+func (h *hasher) prefix(n, budget int) int {
+	if n/bytesPerElement <= budget {
+		return n
+	}
+	h.partial = true
+	return (budget + 1) * bytesPerElement
+}
+
+// hashElements hashes a slice or an array. If it is too long, the last elements are hashed.
+func (h *hasher) hashElements(v reflect.Value, budget int) uint64 {
+	n := v.Len()
+	var sum uint64
+	if v.Kind() == reflect.Slice {
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return hashBytes(v.Bytes()[:h.prefix(n, budget)])
+		}
+		sum = uint64(n)
+	}
+	visited := min(n, budget)
+	h.partial = h.partial || visited < n
+	for i := n - visited; i < n; i++ {
+		if x := h.hash(v.Index(i), share(budget, visited)); x != 0 {
+			sum += mix(uint64(i), x)
+		}
+	}
+	return sum
+}
+
+// hashMap hashes a map. If it is too large, only its length is hashed: finding the same few
+// entries on all members would take a pass over all of them.
+func (h *hasher) hashMap(v reflect.Value, budget int) uint64 {
+	sum := uint64(v.Len())
+	if v.Len() == 0 || v.Len() > budget {
+		h.partial = h.partial || v.Len() > 0
+		return sum
+	}
+	budget = share(budget, v.Len())
+	key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+	for entry := v.MapRange(); entry.Next(); {
+		key.SetIterKey(entry)
+		value.SetIterValue(entry)
+		sum += mix(h.hash(key, budget), h.hash(value, budget))
+	}
+	return sum
+}
+
+// hashEncoded hashes a value by its own encoding. Its fields may differ between equal values,
+// as those of a balanced tree do.
+func (h *hasher) hashEncoded(v reflect.Value, budget int) uint64 {
+	if !v.CanAddr() {
+		addressable := reflect.New(v.Type()).Elem()
+		addressable.Set(v)
+		v = addressable
+	}
+	if t, ok := v.Addr().Interface().(*time.Time); ok {
+		if t.IsZero() {
+			return 0
+		}
+		return mix(uint64(t.Unix()), uint64(t.Nanosecond()))
+	}
+	if budget != unlimited && remaining(v, max(budget, 1000)) < 0 {
+		h.partial = true
+		return 0
+	}
+	if !h.unordered && v.IsZero() {
+		return 0
+	}
+	var data []byte
+	var err error
+	switch m := v.Addr().Interface().(type) {
+	case json.Marshaler, encoding.TextMarshaler:
+		if binary, ok := m.(encoding.BinaryMarshaler); ok && h.depth == 1 { // as in newCoder
+			data, err = binary.MarshalBinary()
+		} else {
+			data, err = json.Marshal(m)
+		}
+	case encoding.BinaryMarshaler:
+		data, err = m.MarshalBinary()
+	}
+	h.err = errors.Join(h.err, err)
+	if !h.unordered {
+		return hashBytes(data)
+	}
+	var counts [256]uint64
+	for _, b := range data {
+		counts[b]++
+	}
+	var sum uint64
+	for b, n := range counts {
+		if n > 0 {
+			sum += mix(uint64(b), n)
+		}
+	}
+	return sum
+}
+
+// remaining subtracts the size of v in elements from budget. It stops when the result is negative.
+func remaining(v reflect.Value, budget int) int {
+	switch v.Kind() {
+	case reflect.String:
+		budget -= v.Len() / bytesPerElement
+	case reflect.Pointer, reflect.Interface:
+		if !v.IsNil() && budget >= 0 {
+			budget = remaining(v.Elem(), budget-1)
+		}
+	case reflect.Struct:
+		for i := 0; i < v.NumField() && v.Type() != timeType; i++ {
+			budget = remaining(v.Field(i), budget)
+		}
+	case reflect.Slice, reflect.Array:
+		if v.Type().Elem().Kind() == reflect.Uint8 {
+			return budget - v.Len()/bytesPerElement
+		}
+		budget -= v.Len()
+		for i := 0; i < v.Len() && budget >= 0; i++ {
+			budget = remaining(v.Index(i), budget)
+		}
+	case reflect.Map:
+		budget -= v.Len()
+		for entry := v.MapRange(); budget >= 0 && entry.Next(); {
+			budget = remaining(entry.Value(), budget)
+		}
+	}
+	return budget
+}
+
+// layout is what a hasher needs to know about a type.
+type layout struct {
+	encodesItself bool
+	fields        []field // the fields that are encoded
+	containers    int     // the number of those that may hold any number of elements
+}
+
+type field struct {
+	index int
+	name  uint64 // hash of the name
+}
+
+var layouts sync.Map // from reflect.Type to *layout
+
+func layoutOf(t reflect.Type) *layout {
+	if l, ok := layouts.Load(t); ok {
+		return l.(*layout)
+	}
+	l := &layout{
+		encodesItself: implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t) || implements[encoding.BinaryMarshaler](t),
+	}
+	for i := 0; t.Kind() == reflect.Struct && i < t.NumField(); i++ {
+		f := t.Field(i)
+		if f.Tag.Get("json") == "-" || !f.IsExported() && (!f.Anonymous || f.Type.Kind() != reflect.Struct) {
+			continue
+		}
+		l.fields = append(l.fields, field{i, hashString(f.Name)})
+		if !isFlat(f.Type) {
+			l.containers++
+		}
+	}
+	layouts.Store(t, l)
+	return l
+}

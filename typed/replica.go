@@ -1,0 +1,215 @@
+package typed
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Info describes the command that is being applied. It is the same on all members.
+type Info struct {
+	// Seq is the sequence number of the command: 1 for the first command of the cluster, and one
+	// more for each that follows, including rejected ones. It can serve as a unique ID.
+	Seq uint64
+
+	// Time is the replicated time, in UTC: the latest time at which this command or an earlier
+	// one was submitted, by the clock of the member that submitted it. It never goes back.
+	//
+	// A clock that is behind has no effect on commands of other members. A clock that is ahead
+	// moves Time forward, and Time then stands still until the other clocks have reached it.
+	// Members log a warning if that takes more than a minute.
+	Time time.Time
+
+	// Version is the highest application version that the cluster required when this command or
+	// an earlier one was submitted. All members support it. A new version of the program must
+	// apply commands as the previous one did, until Version has reached the new version.
+	Version int
+}
+
+// Options configures a [Replica]. A nil *Options and zero fields mean the stated defaults.
+type Options struct {
+	// Codec encodes the state, the commands and the results, except for types that have the methods
+	// MarshalBinary and UnmarshalBinary. Default: JSON.
+	Codec Codec
+
+	// KeyWindow is how long an idempotency key is remembered at least, unless MaxKeys newer keys
+	// arrive earlier. A clock that jumps forward doesn't shorten it. Default 24 hours.
+	KeyWindow time.Duration
+	// MaxKeys is the maximum number of remembered keys. Each takes about 150 bytes of memory,
+	// whatever its length, and the size of its result. Default 100,000.
+	MaxKeys int
+	// MaxResultBytes limits the total size of the results that are remembered with keys. Above the
+	// limit the oldest results are dropped, but not their keys; see [ErrResultLost]. Default 64 MiB.
+	MaxResultBytes int
+
+	// AppVersion must equal muster.Config.AppVersion. [Start] sets it.
+	AppVersion int
+	// Logger gets panics of the apply function, and warnings. [Start] uses muster.Config.Logger
+	// by default, and [New] logs nothing.
+	Logger *slog.Logger
+}
+
+// Replica is one member's copy of a replicated state of type S, which commands of type C change,
+// with results of type R. Its methods may be called concurrently, on any member.
+type Replica[S, C, R any] struct {
+	machine *machine[S, C, R]
+	adapted statemachine.Machine
+
+	node     atomic.Pointer[muster.Node]
+	attached chan struct{} // closed when node is set
+	caughtUp atomic.Bool   // the machine was up to date at some time
+
+	mu    sync.Mutex
+	free  []*slot
+	slots int // number of slots, free or in use
+}
+
+// Start starts a node, as [muster.Start] does, with a state that apply changes. The package's
+// documentation has the rules for apply and its types. opt may be nil. To stop the replica,
+// stop its [Replica.Node].
+func Start[S, C, R any](
+	ctx context.Context, cfg muster.Config, apply func(*S, C, Info) (R, error), opt *Options,
+) (*Replica[S, C, R], error) {
+	o := *cmp.Or(opt, &Options{})
+	o.Logger = cmp.Or(o.Logger, cfg.Logger)
+	if o.AppVersion != 0 && o.AppVersion != cfg.AppVersion {
+		return nil, fmt.Errorf("%w: Options.AppVersion is %d, but Config.AppVersion is %d", muster.ErrConfig, o.AppVersion, cfg.AppVersion)
+	}
+	o.AppVersion = cfg.AppVersion
+	r, err := New(apply, &o)
+	if err != nil {
+		return nil, err
+	}
+	node, err := muster.Start(ctx, cfg, r.Machine())
+	if err != nil {
+		return nil, err
+	}
+	r.Attach(node)
+	return r, nil
+}
+
+// New returns a replica without a node, for callers that start the node themselves, such as
+// package mustertest. Start one node with [Replica.Machine], and pass it to [Replica.Attach].
+// An error is a [muster.ErrConfig], and says what is wrong with the types or the options.
+func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replica[S, C, R], error) {
+	p, err := newProgram(apply, *cmp.Or(opt, &Options{}))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	var id [8]byte
+	_, _ = rand.Read(id[:]) // never fails
+	m := &machine[S, C, R]{program: p, session: binary.BigEndian.Uint64(id[:]), contents: newContents[S, R]()}
+	var memory statemachine.Memory = m
+	if p.clone != nil {
+		memory = cloningMachine[S, C, R]{m}
+	}
+	return &Replica[S, C, R]{machine: m, adapted: statemachine.InMemory(memory), attached: make(chan struct{})}, nil
+}
+
+// Machine returns the replica's state machine. It is a [statemachine.Hasher], and also a
+// [statemachine.Capturer] if the state has a Clone method.
+func (r *Replica[S, C, R]) Machine() statemachine.Machine { return r.adapted }
+
+// Attach gives a replica from [New] the node that was started with its machine. Methods that
+// need the node wait for Attach. It panics if the replica has another node already: each start
+// of a node needs a new replica.
+func (r *Replica[S, C, R]) Attach(node *muster.Node) {
+	switch {
+	case node == nil:
+		panic("typed: Attach of a nil node")
+	case r.node.CompareAndSwap(nil, node):
+		close(r.attached)
+	case r.node.Load() != node:
+		panic("typed: Attach of a second node; each start of a node needs a new Replica")
+	}
+}
+
+// Node returns the replica's node, or nil before [Replica.Attach].
+func (r *Replica[S, C, R]) Node() *muster.Node { return r.node.Load() }
+
+func (r *Replica[S, C, R]) waitForNode(ctx context.Context) (*muster.Node, error) {
+	if node := r.node.Load(); node != nil {
+		return node, nil
+	}
+	select {
+	case <-r.attached:
+		return r.node.Load(), nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%w: Replica.Attach was not called: %w", muster.ErrNotMember, ctx.Err())
+	}
+}
+
+// Read calls read with a state that contains every command that was applied on any member before
+// the call: the read is linearizable. Without a leader, Read waits until ctx ends. After an error,
+// read was not called. The rules of [Replica.ReadStale] apply to read.
+func (r *Replica[S, C, R]) Read(ctx context.Context, read func(state *S)) error {
+	if err := r.catchUp(ctx); err != nil {
+		return err
+	}
+	r.ReadStale(read)
+	return nil
+}
+
+// catchUp waits until the machine has applied everything that was committed before the call.
+func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
+	node, err := r.waitForNode(ctx)
+	if err != nil {
+		return err
+	}
+	for retries := 0; ; retries++ {
+		_, err := node.ReadIndex(ctx)
+		if err == nil {
+			r.caughtUp.Store(true)
+			return nil
+		}
+		if !isTemporary(err) || !pause(ctx, retries) {
+			return withContext(ctx, err)
+		}
+	}
+}
+
+// ReadStale calls read with this member's state at once. It needs no other member, and the
+// state may be arbitrarily old. It contains the commands that were submitted to this replica
+// successfully.
+//
+// No command is applied until read returns, so read should be quick, and must not call the
+// replica or its node. It must not change the state. It must copy the maps, slices and pointed-to
+// values that are used after it returns.
+func (r *Replica[S, C, R]) ReadStale(read func(state *S)) {
+	r.machine.mu.RLock()
+	defer r.machine.mu.RUnlock()
+	read(r.machine.contents.state)
+}
+
+// Wait calls done with this member's state, at once and then after changes, until done returns
+// true. Several commands may be applied between two calls. The rules of [Replica.ReadStale] apply
+// to done. Errors: [muster.ErrStopped], and the error of ctx.
+func (r *Replica[S, C, R]) Wait(ctx context.Context, done func(state *S) bool) error {
+	node, err := r.waitForNode(ctx)
+	if err != nil {
+		return err
+	}
+	for ctx.Err() == nil {
+		changed := r.machine.check(done)
+		if changed == nil {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		case <-node.Done():
+			return errors.Join(muster.ErrStopped, node.Err())
+		}
+	}
+	return ctx.Err()
+}
