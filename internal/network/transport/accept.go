@@ -71,6 +71,8 @@ func (t *Transport) serve(c *conn) {
 	addr := c.RemoteAddr().String()
 	switch {
 	case t.reportTLS(addr, true, err), err == nil, t.ctx.Err() != nil, errors.Is(err, net.ErrClosed):
+	case errors.Is(err, errSharedPort):
+		t.cfg.Logger.Warn("a connection to the peer port came from a node with a shared port", "addr", addr, "err", err)
 	case errors.Is(err, ErrNotMuster):
 		t.cfg.Logger.Warn("a connection to the peer port did not come from a muster node", "addr", addr, "err", err)
 	default:

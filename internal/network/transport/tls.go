@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -124,9 +125,17 @@ func (c *tlsConn) explain(err error) error {
 	var op *net.OpError
 	switch {
 	case err == nil, errors.Is(err, io.EOF):
+	case errors.As(err, &notTLS) && isSharedPort(notTLS.RecordHeader[:]):
+		if c.inbound {
+			c.refuse([]byte(notSharedReply))
+		}
+		return errSharedPort
 	case errors.As(err, &notTLS):
 		if c.inbound {
-			c.refuse(&wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "the other side uses TLS, and this node plain text"})
+			var opening bytes.Buffer
+			r := &wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "the other side uses TLS, and this node plain text"}
+			_ = wire.WriteOpening(&opening, wire.Hello{}, r)
+			c.refuse(opening.Bytes())
 		}
 		return ownRefusal(wire.RefusedTLSExpected, "the other side speaks plain text (or is not muster), and this node uses TLS")
 	case errors.As(err, new(*certs.ForbiddenError)):
@@ -142,13 +151,13 @@ func (c *tlsConn) explain(err error) error {
 	return err
 }
 
-// refuse sends r in plain text, unless r is nil. It then drains the connection
-// briefly, so that the peer can read r or the TLS alert before the connection closes.
-func (c *tlsConn) refuse(r *wire.Refusal) {
+// refuse sends the response in plain text, unless it is nil. It then drains the connection
+// briefly, so that the peer can read the response or the TLS alert before the connection closes.
+func (c *tlsConn) refuse(response []byte) {
 	c.refused.Do(func() {
 		_ = c.raw.SetDeadline(time.Now().Add(500 * time.Millisecond))
-		if r != nil {
-			_ = wire.WriteOpening(c.raw, wire.Hello{}, r)
+		if response != nil {
+			_, _ = c.raw.Write(response)
 		}
 		drain(c.raw)
 	})

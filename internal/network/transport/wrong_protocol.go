@@ -18,6 +18,18 @@ var ErrNotMuster = errors.New("not a muster peer")
 // errNoGreeting is returned if the other side closes the connection before it sends anything.
 var errNoGreeting = errors.New("it hung up without a greeting: it is starting or stopping, or not a muster node")
 
+// errSharedPort is returned if the other side uses package sharedport, and this node doesn't.
+var errSharedPort = errors.New("the other side shares its port among several groups, and this node has a port of its own: " +
+	"all members must use package sharedport, or none")
+
+// notSharedReply tells a dialler that uses package sharedport that this port is not shared. That package defines the
+// format.
+const notSharedReply = "sharedport\x01N"
+
+// isSharedPort reports whether head is the start of a preamble or a reply of package sharedport. It compares five
+// bytes, because package tls shows no more.
+func isSharedPort(head []byte) bool { return bytes.HasPrefix(head, []byte(notSharedReply[:5])) }
+
 // firstBytes remembers the first bytes that were read from a connection, to
 // recognise the protocol of the other side.
 type firstBytes struct {
@@ -37,6 +49,8 @@ func (f *firstBytes) Read(p []byte) (int, error) {
 func (f *firstBytes) explain(err error) error {
 	corrupt := errors.Is(err, wire.ErrCorruptFrame)
 	switch protocol := f.protocol(); {
+	case isSharedPort(f.head[:f.n]):
+		return errSharedPort
 	case corrupt && protocol == "TLS":
 		return ownRefusal(wire.RefusedTLSExpected, "the other side uses TLS, and this node plain text")
 	case corrupt && protocol != "":
@@ -83,15 +97,17 @@ func (f *firstBytes) protocol() string {
 	return ""
 }
 
-// answer tells a dialler that uses HTTP or TLS what this port is for.
+// answer tells a dialler that uses HTTP, TLS or package sharedport what this port is for.
 func (f *firstBytes) answer(c net.Conn) {
 	const text = "This is the peer port of a muster node: only muster nodes speak here. Clients use the client port.\n"
 	_ = c.SetDeadline(time.Now().Add(500 * time.Millisecond))
-	switch f.protocol() {
-	case "HTTP":
+	switch protocol := f.protocol(); {
+	case isSharedPort(f.head[:f.n]):
+		_, _ = io.WriteString(c, notSharedReply)
+	case protocol == "HTTP":
 		fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
 			len(text), text)
-	case "TLS":
+	case protocol == "TLS":
 		// This is not valid in TLS, so the other side can tell that this node uses plain text.
 		_ = wire.WriteOpening(c, wire.Hello{}, &wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "this node speaks plain text"})
 	default:
