@@ -43,7 +43,7 @@ func (n groupNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err := checkName(n.group); err != nil {
 		return nil, err
 	}
-	c, err := n.port.network.Dial(ctx, addr)
+	c, err := n.port.dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}

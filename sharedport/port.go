@@ -29,6 +29,7 @@ type Port struct {
 	mu      sync.Mutex
 	groups  map[string]*listener // by name
 	pending list.List            // of *pendingConn, oldest first
+	redials map[string]*redial   // by address
 }
 
 // Listen listens on a TCP address, given as host:port. If the port is 0, the system chooses one; see [Port.Addr].
@@ -57,6 +58,7 @@ func ListenOn(network muster.Network, addr string) (*Port, error) {
 		routed:     make(chan struct{}, 1),
 		closed:     make(chan struct{}),
 		groups:     map[string]*listener{},
+		redials:    map[string]*redial{},
 	}
 	if _, port, err := net.SplitHostPort(l.Addr().String()); err == nil {
 		p.addr = net.JoinHostPort(host, port)

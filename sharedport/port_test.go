@@ -346,3 +346,57 @@ func TestConcurrentClose(t *testing.T) {
 		}
 	})
 }
+
+// countingNetwork counts dials.
+type countingNetwork struct {
+	muster.Network
+	dials atomic.Int64
+}
+
+func (n *countingNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	n.dials.Add(1)
+	return n.Network.Dial(ctx, addr)
+}
+
+func TestGroupsShareDialsToAnAddressThatRefuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := transport.NewMemory()
+		network := &countingNetwork{Network: memory.Node("a")}
+		p := open(t, network, "a:1")
+		dialAll := func(groups int, want error) {
+			var wg sync.WaitGroup
+			for i := range groups {
+				wg.Go(func() {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+1)*time.Second)
+					defer cancel()
+					c, err := p.Network(fmt.Sprint(i)).Dial(ctx, "b:1")
+					if !errors.Is(err, want) {
+						t.Errorf("group %d: got %v, want %v", i, err, want)
+					}
+					if err == nil {
+						c.Close()
+					}
+				})
+			}
+			wg.Wait()
+		}
+		dialAll(1, syscall.ECONNREFUSED)
+		dialAll(50, syscall.ECONNREFUSED)
+		if n := network.dials.Load(); n != 2 {
+			t.Errorf("%d dials, want 2", n)
+		}
+
+		// Silence is no refusal.
+		memory.Partition([]string{"a"})
+		dialAll(50, context.DeadlineExceeded)
+		memory.Heal()
+
+		// A refusal is not reused, even if no time has passed.
+		dialAll(1, syscall.ECONNREFUSED)
+		b := open(t, memory.Node("b"), "b:1")
+		for i := range 50 {
+			serve(b, fmt.Sprint(i))
+		}
+		dialAll(50, nil)
+	})
+}

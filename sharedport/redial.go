@@ -1,0 +1,75 @@
+package sharedport
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+// redialPause is how long dials to an address are collected after it has refused a connection. It must be short
+// compared with the time that a node waits before it replaces a crashed leader.
+const redialPause = 2 * time.Millisecond
+
+// redial is one attempt to connect that several groups wait for.
+//
+// After a process has ended, each node dials it 50 times per election timeout. With hundreds of groups, separate
+// attempts would take the CPU time that the elections need.
+type redial struct {
+	due     chan struct{} // closed when the attempt may begin; no caller joins it afterwards
+	begun   atomic.Bool
+	done    chan struct{} // closed when refusal is valid
+	refusal error         // nil if the attempt had any other result
+}
+
+// dial connects to addr. If addr has just refused a connection, the callers share the next attempt. That attempt
+// begins after their calls, so its refusal is never out of date. If it is not refused, each caller dials for itself.
+func (p *Port) dial(ctx context.Context, addr string) (net.Conn, error) {
+	p.mu.Lock()
+	r := p.redials[addr]
+	p.mu.Unlock()
+	if r == nil {
+		return p.dialNow(ctx, addr)
+	}
+	<-r.due
+	if r.begun.CompareAndSwap(false, true) {
+		defer close(r.done)
+		c, err := p.dialNow(ctx, addr)
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			r.refusal = err
+		}
+		return c, err
+	}
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if r.refusal != nil {
+		return nil, r.refusal
+	}
+	return p.dialNow(ctx, addr)
+}
+
+// dialNow connects to addr. After a refusal, it schedules a redial.
+func (p *Port) dialNow(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := p.network.Dial(ctx, addr)
+	if !errors.Is(err, syscall.ECONNREFUSED) {
+		return c, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.redials[addr] == nil {
+		r := &redial{due: make(chan struct{}), done: make(chan struct{})}
+		p.redials[addr] = r
+		time.AfterFunc(redialPause, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			delete(p.redials, addr)
+			close(r.due)
+		})
+	}
+	return nil, err
+}
