@@ -115,13 +115,25 @@ func (p *peer) flushQueue(out *framer) (sent bool, err error) {
 	return true, err
 }
 
+// A connection for messages begins with a small read buffer, because a process may run hundreds of idle nodes. It
+// gets the large one as soon as many bytes arrive at once.
+const (
+	idleReadBuffer = 4 << 10
+	busyReadBuffer = 64 << 10
+)
+
 // serveMessages passes received batches to the Handler until the connection ends.
 func (t *Transport) serveMessages(c *conn, peer wire.Hello) error {
-	in := frameReader{r: bufio.NewReaderSize(&messageReader{conn: c, peer: peer.Self.NodeID}, 64<<10)}
+	small := bufio.NewReaderSize(&messageReader{conn: c, peer: peer.Self.NodeID}, idleReadBuffer)
+	in := frameReader{r: small}
 	for {
 		payload, err := in.next(wire.MaxFrame)
 		if err != nil {
 			return fmt.Errorf("read messages: %w", err)
+		}
+		if in.r == small && len(payload)+small.Buffered() > idleReadBuffer/2 {
+			// The new reader first gets what small has buffered. Afterwards small passes large reads through.
+			in.r = bufio.NewReaderSize(small, busyReadBuffer)
 		}
 		if len(payload) == 0 { // a keep-alive frame
 			continue
