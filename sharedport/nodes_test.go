@@ -195,3 +195,24 @@ func TestConfig(t *testing.T) {
 		t.Errorf("Cluster %q", cfg.Cluster)
 	}
 }
+
+func TestPortOnTheNetworkOfMustertest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ports := map[string]*Port{}
+		c := mustertest.New(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {
+			if ports[name] == nil {
+				ports[name] = open(t, cfg.Network, cfg.PeerListen)
+			}
+			*cfg = ports[name].Config("g", *cfg)
+		}})
+		c.Start()
+		c.Ready(t.Context())
+		c.Crash("n1")
+		must(c.Leader(t.Context()).Propose(t.Context(), []byte("x")))
+		c.Start("n1")
+		c.Ready(t.Context())
+		if n := c.Member("n1").Journal().Count("x"); n != 1 {
+			t.Errorf("n1 has applied the command %d times", n)
+		}
+	})
+}
