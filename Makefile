@@ -264,6 +264,10 @@ bench-lib: ## compare the library with hashicorp/raft
 bench-scale: ## one member with much data: restart, memory, streams, deletes (BENCH='-keys 20000000 …')
 	cd bench && $(GO) run ./scale $(BENCH)
 
+.PHONY: bench-groups
+bench-groups: ## three processes with many groups on one port each (BENCH='-groups 100,2000@1s …')
+	cd bench && $(GO) run ./groups $(BENCH)
+
 .PHONY: clean
 clean: ## remove what was built
 	rm -rf bin dist
