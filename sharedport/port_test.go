@@ -231,12 +231,15 @@ func TestHTTPInBothDirections(t *testing.T) {
 	p := open(t, nil, "127.0.0.1:0")
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
-	resp := must(web.Client().Get("http://" + p.Addr() + "/health"))
+	resp, err := web.Client().Get("http://" + p.Addr() + "/health")
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer resp.Body.Close()
 	if body := string(must(io.ReadAll(resp.Body))); resp.StatusCode != http.StatusBadRequest || !strings.Contains(body, "peer port") {
 		t.Errorf("got %s: %s", resp.Status, body)
 	}
-	_, err := p.Network("g").Dial(t.Context(), web.Listener.Addr().String())
+	_, err = p.Network("g").Dial(t.Context(), web.Listener.Addr().String())
 	wantError(t, err, `not a shared port: it answers with "HTTP/1.1 400"`)
 }
 
