@@ -50,6 +50,13 @@ func (r *Replica) ProposeInTerm(term uint64, cmd []byte) uint64 {
 	return seq
 }
 
+// ProposeHashPoint appends a [wire.HashPoint] to the log, if this member leads and can do so now.
+func (r *Replica) ProposeHashPoint() {
+	if r.termStart > 0 && r.appends < maxAppends && !r.mayLoseVote() && !r.transferring() {
+		_ = r.propose(&raftpb.Entry{Data: []byte(wire.HashPoint)}) // the caller asks again later
+	}
+}
+
 // CancelProposal removes a command that is still waiting, and returns true. It
 // returns false if the command has been proposed or forwarded, so that its outcome is
 // unknown.

@@ -10,14 +10,15 @@ import (
 
 // Request is sent on a control connection. Exactly one field is set.
 type Request struct {
-	Probe   *Probe   `json:"probe,omitempty"`
-	Prepare *Prepare `json:"prepare,omitempty"`
-	Accept  *Accept  `json:"accept,omitempty"`
-	Commit  *Commit  `json:"commit,omitempty"`
-	Join    *Join    `json:"join,omitempty"`
-	Change  *Change  `json:"change,omitempty"`
-	Require *Require `json:"require,omitempty"`
-	Reach   *Reach   `json:"reach,omitempty"`
+	Probe   *Probe     `json:"probe,omitempty"`
+	Prepare *Prepare   `json:"prepare,omitempty"`
+	Accept  *Accept    `json:"accept,omitempty"`
+	Commit  *Commit    `json:"commit,omitempty"`
+	Join    *Join      `json:"join,omitempty"`
+	Change  *Change    `json:"change,omitempty"`
+	Require *Require   `json:"require,omitempty"`
+	Reach   *Reach     `json:"reach,omitempty"`
+	Hash    *StateHash `json:"hash,omitempty"`
 }
 
 // Response is the response to a [Request]. Exactly one field is set: either Nack, or
@@ -31,6 +32,7 @@ type Response struct {
 	Change  *ChangeReply  `json:"change,omitempty"`
 	Require *RequireReply `json:"require,omitempty"`
 	Reach   *ReachReply   `json:"reach,omitempty"`
+	Hash    *StateHash    `json:"hash,omitempty"`
 	Nack    *Nack         `json:"nack,omitempty"`
 }
 
@@ -48,6 +50,13 @@ const (
 
 // Error implements error.
 func (n *Nack) Error() string { return fmt.Sprintf("%s: %s", n.Code, n.Reason) }
+
+// StateHash is the hash of its sender's state at a [HashPoint]. In a response, Index is 0 if the
+// sender has no hash at the index of the request.
+type StateHash struct {
+	Index uint64 `json:"index"`
+	Sum   uint64 `json:"sum"`
+}
 
 // Probe asks a node which other nodes it knows.
 type Probe struct{}

@@ -34,6 +34,13 @@ var ErrCorruptEntry = errors.New("corrupt entry")
 //
 // The commands of a group have consecutive request numbers.
 
+// HashPoint is the data of an entry at which all members hash their state. It is a commands entry
+// without groups, so earlier releases apply it as an entry without commands.
+const HashPoint = string(rune(EntryCommands))
+
+// HasCommands reports whether the data of a normal entry contains commands.
+func HasCommands(data []byte) bool { return len(data) > 1 && EntryKind(data[0]) == EntryCommands }
+
 // CommandOverhead is the maximum number of bytes that the encoding adds to a command that is
 // alone in its group.
 const CommandOverhead = 16 + 2*binary.MaxVarintLen32

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -34,8 +35,9 @@ type Start struct {
 type Completion struct {
 	Apply *replica.Apply
 	draft *snapshot.Draft
-	index uint64 // of the snapshot
-	err   error  // why no snapshot could be taken; it is tried again
+	wait  func() error // waits until the state machine has written the draft
+	index uint64       // of the snapshot
+	err   error        // why no snapshot could be taken; it is tried again
 }
 
 // Waiter is a caller on this node that waits for the result of a command.
@@ -50,6 +52,15 @@ type Applier struct {
 	Snapshots  *snapshot.Store
 	TakeWaiter func(seq uint64) Waiter // returns and forgets the caller that waits for this member's command, or nil
 
+	// Capture, if set, replaces Machine.Checkpoint. It captures the state and begins to write it
+	// to dir; wait returns the result. Capture may return [ErrCaptureBusy].
+	Capture func(dir string) (wait func() error, err error)
+
+	// MaxCommands, if not 0, ends a batch after the entry with which it has that many commands.
+	MaxCommands int
+
+	begun   int // entries of the first job that earlier batches have applied
+	last    Batch
 	opened  uint64 // the state machine contained the entries up to this index when it was opened or restored
 	through uint64 // index of the last entry that the applier got
 
@@ -59,14 +70,30 @@ type Applier struct {
 	done    []Completion
 }
 
-// maxApply is the maximum number of commands in one call of the state machine.
+// Batch describes what a call of [Applier.RunBatch] has done.
+type Batch struct {
+	Commands  int  // commands in its entries
+	Applied   int  // those of the commands that the state machine did not contain already
+	HashPoint bool // it ended with a [wire.HashPoint], and the state machine is at that index
+}
+
+// IsHashPoint reports whether e is a [wire.HashPoint].
+func IsHashPoint(e *raftpb.Entry) bool {
+	return e.GetType() == raftpb.EntryNormal && string(e.GetData()) == wire.HashPoint
+}
+
+// ErrCaptureBusy means that an earlier capture of the state is still in use.
+var ErrCaptureBusy = errors.New("the state is already captured")
+
+// maxApply is the number of commands after which a batch ends at the latest.
 const maxApply = 4096
 
 // RunBatch carries out as many jobs from the front of the slice as fit in one batch.
-// It returns the number of finished jobs, and the results to pass to
-// [Member.Completed]. The results are valid until the next call. After an error the
-// member must stop; see Unfinished.
+// It returns the number of finished jobs, which is 0 if the batch ended within the first,
+// and the results to pass to [Member.Completed]. The results are valid until the next
+// call. After an error the member must stop; see Unfinished.
 func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error) {
+	a.last = Batch{}
 	switch j := jobs[0]; {
 	case j.Begin != nil:
 		a.opened, a.through = j.Begin.Opened, j.Begin.Through
@@ -79,17 +106,23 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 	}
 	clear(a.done)
 	a.entries, a.waiters, a.done = a.entries[:0], a.waiters[:0], a.done[:0]
-	for n < len(jobs) && jobs[n].Apply != nil && len(a.entries) < maxApply {
-		for _, e := range jobs[n].Apply.Entries {
-			if err := a.add(e); err != nil {
-				return 0, nil, err
-			}
+	limit := min(cmp.Or(a.MaxCommands, maxApply), maxApply)
+	for n < len(jobs) && jobs[n].Apply != nil && len(a.entries) < limit && !a.last.HashPoint {
+		job := jobs[n].Apply
+		if err := a.add(job.Entries[a.begun]); err != nil {
+			return 0, nil, err
 		}
-		a.done = append(a.done, Completion{Apply: jobs[n].Apply})
-		n++
+		if a.begun++; a.begun == len(job.Entries) {
+			a.done, a.begun = append(a.done, Completion{Apply: job}), 0
+			n++
+		}
 	}
+	a.last.Applied = len(a.entries)
 	return n, a.done, a.apply()
 }
+
+// LastBatch describes the last call of RunBatch.
+func (a *Applier) LastBatch() Batch { return a.last }
 
 // Through returns the index of the last entry that the applier got. During a call of
 // TakeWaiter, that entry holds the command whose waiter is requested.
@@ -100,12 +133,13 @@ func (a *Applier) Unfinished() []Waiter { return a.waiters }
 
 func (a *Applier) add(e *raftpb.Entry) error {
 	a.through = e.GetIndex()
-	data := e.GetData()
-	if e.GetType() != raftpb.EntryNormal || len(data) == 0 || wire.EntryKind(data[0]) != wire.EntryCommands {
+	a.last.HashPoint = IsHashPoint(e) && e.GetIndex() >= a.opened
+	if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
 		return nil
 	}
 	skip := e.GetIndex() <= a.opened
-	err := wire.ReadCommands(data, func(id wire.RequestID, cmd []byte) {
+	err := wire.ReadCommands(e.GetData(), func(id wire.RequestID, cmd []byte) {
+		a.last.Commands++
 		var w Waiter
 		if id.Origin == a.Self {
 			w = a.TakeWaiter(id.Seq)
@@ -155,15 +189,28 @@ func (a *Applier) checkpoint() (Completion, error) {
 	if c.draft, c.err = a.Snapshots.Draft(); c.err != nil {
 		return c, nil
 	}
-	if err := a.Machine.Checkpoint(c.draft.Dir()); err != nil {
+	var err error
+	if a.Capture != nil {
+		c.wait, err = a.Capture(c.draft.Dir())
+	} else {
+		c.wait, err = func() error { return nil }, a.Machine.Checkpoint(c.draft.Dir())
+	}
+	if err != nil {
 		c.draft.Abort()
-		c.err = fmt.Errorf("state machine: checkpoint at index %d: %w", a.through, err)
-		if !diskio.IsFull(err) {
+		c.err = checkpointError(c.index, err)
+		if !canRetryCheckpoint(err) {
 			return c, c.err
 		}
 	}
 	return c, nil
 }
+
+func checkpointError(index uint64, err error) error {
+	return fmt.Errorf("state machine: checkpoint at index %d: %w", index, err)
+}
+
+// canRetryCheckpoint reports whether the member continues after this error of a checkpoint.
+func canRetryCheckpoint(err error) bool { return diskio.IsFull(err) || errors.Is(err, ErrCaptureBusy) }
 
 func (a *Applier) restore(j ApplyJob) error {
 	if err := a.Machine.Restore(j.Restore.Dir(), j.Restore.Index); err != nil {

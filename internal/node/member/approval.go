@@ -76,13 +76,13 @@ func (m *Member) checkApproval(node wire.Identity) *wire.JoinReply {
 	}
 	why := explainUnapproved(&all, node)
 	waiting := slices.DeleteFunc(m.approvals.waiting, m.stoppedAsking)
+	m.approvals.waiting = waiting
 	if i := slices.IndexFunc(waiting, func(u unapproved) bool { return u.node.PeerAddr == node.PeerAddr }); i >= 0 {
 		waiting[i] = unapproved{node, m.ticks}
 	} else if len(waiting) < maxUnapproved {
-		waiting = append(waiting, unapproved{node, m.ticks})
-		m.runtime.Emit(event.PeerRefused{Peer: node.NodeID, Addr: node.PeerAddr, Code: why.Code, Reason: why.Text + "; " + why.WayOut})
+		m.approvals.waiting = append(waiting, unapproved{node, m.ticks})
+		m.emit(event.PeerRefused{Peer: node.NodeID, Addr: node.PeerAddr, Code: why.Code, Reason: why.Text + "; " + why.WayOut})
 	}
-	m.approvals.waiting = waiting
 	reply.Code, reply.Reason = why.Code, why.WayOut
 	return reply
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
@@ -71,6 +72,9 @@ func (r *rewrite) finish() {
 
 // logMaintained handles a finished rotation or compaction of the log.
 func (m *Member) logMaintained(j AppendJob) {
+	if j.Compact > 0 {
+		m.emit(event.Compacted{Index: j.Compact})
+	}
 	switch r := &m.snapshots.rewrite; {
 	case j.Rotate:
 		r.after = m.disk.Log.LastIndex()

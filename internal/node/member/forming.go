@@ -42,18 +42,15 @@ func (m *Member) driveFormation() {
 			reply(r.Response)
 		}
 	}
-	for _, e := range eff.Events {
-		m.runtime.Emit(e)
+	if eff.Done {
+		m.formation = nil // no request to it is left, because its last effects contain all responses
+		if err := m.becomeMember(); err != nil {
+			m.fail(err)
+			return
+		}
+		m.publish()
 	}
-	if !eff.Done {
-		return
-	}
-	m.formation = nil // no request to it is left, because its last effects contain all responses
-	if err := m.becomeMember(); err != nil {
-		m.fail(err)
-		return
-	}
-	m.publish()
+	m.emit(eff.Events...)
 }
 
 // callForFormation sends the request in c, and passes the response or failure to the

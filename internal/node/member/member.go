@@ -204,6 +204,7 @@ func (m *Member) Propose(cmd []byte) (seq uint64)  { return m.rep.Propose(cmd) }
 func (m *Member) CancelProposal(seq uint64) bool   { return m.rep.CancelProposal(seq) }
 func (m *Member) CancelRead(token uint64)          { m.rep.CancelRead(token) }
 func (m *Member) Leader() (cluster.NodeID, uint64) { return m.rep.Leader() }
+func (m *Member) ProposeHashPoint()                { m.rep.ProposeHashPoint() }
 
 // ProposeInTerm calls [replica.Replica.ProposeInTerm].
 func (m *Member) ProposeInTerm(term uint64, cmd []byte) uint64 { return m.rep.ProposeInTerm(term, cmd) }
@@ -285,9 +286,10 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	for _, c := range eff.OwnChanges {
 		m.updateOwnEntry(c)
 	}
-	for _, e := range eff.Events {
-		m.runtime.Emit(m.withLeaderName(e))
+	for i, e := range eff.Events {
+		eff.Events[i] = m.withLeaderName(e)
 	}
+	m.emit(eff.Events...)
 	if eff.TakeSnapshot {
 		m.takeSnapshot()
 	}
@@ -304,7 +306,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 		m.setPeers()
 	}
 	leader, term := m.rep.Leader()
-	if s := &m.view.Status; eff.MembershipChanged || len(eff.Events) > 0 || s.Leader != leader || s.Term != term {
+	if s := &m.view.Status; eff.MembershipChanged || s.Leader != leader || s.Term != term {
 		m.publish()
 	}
 	return more

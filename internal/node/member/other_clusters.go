@@ -53,8 +53,7 @@ func (m *Member) OtherClusterSeen(self wire.Identity, id cluster.ClusterID) {
 		m.runs.others = m.runs.others[1:]
 	}
 	m.runs.others = append(m.runs.others, seen)
-	m.runtime.Emit(event.TwoClusters{Name: m.cfg.Cluster, Cluster: m.state.ClusterID, Other: id, Peer: self.NodeID, Addr: self.PeerAddr})
-	m.publish()
+	m.emit(event.TwoClusters{Name: m.cfg.Cluster, Cluster: m.state.ClusterID, Other: id, Peer: self.NodeID, Addr: self.PeerAddr})
 }
 
 // probeOtherClusters runs at each tick, and regularly checks whether the members of

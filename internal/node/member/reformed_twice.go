@@ -75,10 +75,11 @@ func (m *Member) sendReformProbe(p *reformProbe) {
 // reformedTwice records a member of a cluster that was re-formed around another member.
 func (m *Member) reformedTwice(other wire.Identity) {
 	p, _ := m.reformProbeFor(other.PeerAddr)
-	if p.conflict == nil {
-		m.runtime.Emit(event.ReformedTwice{Peer: other.NodeID, Name: other.Name, Addr: other.PeerAddr})
-	}
+	news := p.conflict == nil
 	p.conflict = &other
+	if news {
+		m.emit(event.ReformedTwice{Peer: other.NodeID, Name: other.Name, Addr: other.PeerAddr})
+	}
 }
 
 func (m *Member) whyReformedTwice() (out []event.Reason) {

@@ -3,12 +3,12 @@ package member
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
-	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
@@ -62,13 +62,35 @@ func (m *Member) maintainSnapshots() {
 	}
 	switch {
 	case s.current.img == nil:
-	case s.loggedBytes >= m.cfg.SnapshotLogBytes:
+	case s.loggedBytes >= m.snapshotInterval():
 		m.takeSnapshot()
 	case s.rewrite.after > 0:
 		m.continueRewrite()
 	default:
 		m.checkSize()
 	}
+}
+
+// smallSnapshot is the size up to which the cost of a snapshot hardly depends on its size.
+const smallSnapshot = 1 << 20
+
+// snapshotInterval returns how many bytes are logged between two snapshots.
+func (m *Member) snapshotInterval() int64 {
+	interval, size := m.cfg.SnapshotLogBytes, m.snapshots.current.img.Size()
+	if _, sharesFiles := m.disk.Machine.(statemachine.Sized); !sharesFiles && size > smallSnapshot {
+		// Each snapshot copies the whole state. With a fixed interval, the cost of a
+		// command would grow with the size of the state.
+		interval = max(interval, size)
+	}
+	if m.disk.Log.FirstIndex() <= m.snapshots.current.img.Index {
+		return interval
+	}
+	// The log begins at the snapshot, so other members may have the same one: it is the first
+	// of the cluster, or was received. They would take all their snapshots at the same time. So
+	// this one interval is shorter, by a fraction that differs for each member.
+	members := m.view.Membership.Members
+	rank := slices.IndexFunc(members, func(x cluster.Member) bool { return x.ID == m.cfg.Self.NodeID })
+	return interval - interval/int64(max(1, len(members)))*int64(max(0, rank))
 }
 
 // retryAfter is the time between two attempts to take a snapshot.
@@ -116,22 +138,29 @@ func (m *Member) Completed(c Completion) {
 		return
 	}
 	raftMeta, err := m.rep.SnapshotMeta(c.index)
-	if err != nil {
-		c.draft.Abort()
-		m.snapshotDone(err)
-		return
-	}
-	md := raftMeta.GetMetadata()
+	md, logged := raftMeta.GetMetadata(), m.snapshots.loggedBytes
 	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState(), Membership: m.rep.Membership()}
 	var taken heldSnapshot
+	var writeErr error
 	m.runtime.Later(func() {
-		if taken.img, err = c.draft.Commit(meta); err == nil {
+		if writeErr = c.wait(); writeErr != nil || err != nil {
+			c.draft.Abort()
+		} else if taken.img, err = c.draft.Commit(meta); err == nil {
 			taken.release = m.disk.Snapshots.Acquire(taken.img)
 		}
 	}, func() {
-		m.snapshotDone(err)
-		if err == nil {
-			m.useSnapshot(taken, raftMeta)
+		switch {
+		case errors.Is(writeErr, snapshot.ErrStale):
+			m.snapshots.taking = false // a received snapshot has replaced the state
+		case writeErr != nil && !canRetryCheckpoint(writeErr):
+			m.fail(checkpointError(c.index, writeErr))
+		case writeErr != nil:
+			m.snapshotDone(checkpointError(c.index, writeErr))
+		case err != nil:
+			m.snapshotDone(err)
+		default:
+			m.snapshotDone(nil)
+			m.useSnapshot(taken, raftMeta, logged)
 		}
 	})
 }
@@ -139,6 +168,9 @@ func (m *Member) Completed(c Completion) {
 // snapshotDone ends an attempt to take a snapshot. After damage or a failure of the disk it ends
 // the member. If the disk is only full, the snapshot is tried again.
 func (m *Member) snapshotDone(err error) {
+	if errors.Is(err, ErrCaptureBusy) {
+		err = nil // whatever needs the snapshot asks again
+	}
 	m.snapshots.taking, m.snapshots.err = false, err
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
@@ -155,10 +187,10 @@ func (m *Member) snapshotDone(err error) {
 
 // useSnapshot makes a new snapshot current, and compacts the log up to the previous
 // snapshot. The entries between the two snapshots are kept for followers that are
-// slightly behind.
-func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot) {
+// slightly behind. logged is how many bytes of the log the snapshot has replaced.
+func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
 	s := &m.snapshots
-	s.loggedBytes = 0
+	s.loggedBytes = max(0, s.loggedBytes-logged)
 	previous := uint64(0)
 	if s.current.img != nil {
 		previous = s.current.img.Index
@@ -177,7 +209,6 @@ func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot) {
 	}
 	if previous >= m.disk.Log.FirstIndex() {
 		m.runtime.Append(AppendJob{Compact: previous})
-		m.runtime.Emit(event.Compacted{Index: previous})
 	}
 }
 

@@ -178,8 +178,8 @@ func (m *Member) startReplica() error {
 	}
 	m.rep = rep
 	m.snapshots.current.set(img, release)
-	m.snapshots.loggedBytes = m.disk.Log.Size()
 	applied, committed := rep.Indexes()
+	m.snapshots.loggedBytes = m.disk.Log.BytesAfter(applied)
 	m.runtime.Progress(applied, committed)
 	m.runtime.Apply(ApplyJob{Begin: &Start{Opened: m.disk.Opened, Through: applied}})
 	m.setPeers()

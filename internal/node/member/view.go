@@ -66,6 +66,17 @@ func (m *Member) publish() {
 	m.runtime.Changed(m.view)
 }
 
+// emit publishes a new View and then the events, so that whoever handles an event finds the
+// state that it reports.
+func (m *Member) emit(events ...event.Event) {
+	if len(events) > 0 {
+		m.publish()
+	}
+	for _, e := range events {
+		m.runtime.Emit(e)
+	}
+}
+
 func (m *Member) newView() *View {
 	v := &View{cfg: &m.cfg, Stage: cmp.Or(m.state.Stage, wire.Blank), SnapshotErr: m.snapshots.err}
 	v.Status = cluster.Status{Self: m.cfg.Self.Member(0), State: "forming"}

@@ -160,6 +160,16 @@ func (l *Log) Size() (n int64) {
 	return n
 }
 
+// BytesAfter returns the size of the data of all entries after the given index.
+func (l *Log) BytesAfter(index uint64) (n int64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for i := max(index, l.x.mark.Index) + 1; i <= l.x.last(); i++ {
+		n += int64(l.x.at(i).size)
+	}
+	return n
+}
+
 // Close syncs the log and closes its files. If the Log has failed, Close returns
 // that error and writes nothing. It may be called more than once. Afterwards
 // Entries returns only entries that are in memory.
