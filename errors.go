@@ -31,12 +31,17 @@ var (
 	// ErrNotLeader means that there was no leader for the request. It did not happen.
 	ErrNotLeader = node.ErrNotLeader
 
-	// ErrOverloaded means that too many requests are waiting. The request did not happen.
+	// ErrOverloaded means that too many requests are waiting, or that the state machine would not
+	// get to the command before the deadline. The request did not happen.
 	ErrOverloaded = node.ErrOverloaded
 
 	// ErrDiskFull means that the disk of this member is full, or that a quota is used up. The
 	// request did not happen. The member accepts writes again when there is space.
 	ErrDiskFull = node.ErrDiskFull
+
+	// ErrInCallback means that the state machine has called a method that would wait for the
+	// state machine, such as Propose. The request did not happen.
+	ErrInCallback = node.ErrInCallback
 
 	// ErrNotMember means that this node is in no cluster yet. Node.Why says what it waits for.
 	ErrNotMember = node.ErrNotMember

@@ -33,9 +33,13 @@ func (n *Node) Ready(ctx context.Context) error {
 // may be called on any member. The caller must not change command afterwards. With a context
 // from [Node.Lead], the command is limited to that term.
 //
-// Errors: with ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull, ErrTooLarge and
-// ErrStopped the command was not applied and will not be. With ErrUnknownOutcome the outcome
-// is unknown.
+// While the state machine has more than a second of work, new commands wait before they enter
+// the log. A command whose wait would use up two thirds of the time until the deadline of ctx is refused
+// with ErrOverloaded.
+//
+// Errors: with ErrUnknownOutcome the outcome is unknown. With any other error the command was
+// not applied and will not be: ErrNotMember, ErrNotLeader, ErrOverloaded, ErrDiskFull,
+// ErrTooLarge, ErrInCallback, ErrStopped, or only the error of ctx.
 func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
 	return n.node().Propose(ctx, command)
 }
@@ -43,7 +47,7 @@ func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result
 // ReadIndex waits until this member's state machine has applied everything that was committed
 // in the cluster before the call. A read of the state machine after it is linearizable (Raft
 // thesis, section 6.4). It writes nothing to the log. It returns the applied index. Errors:
-// ErrNotMember, ErrNotLeader, ErrStopped, and the error of ctx.
+// ErrNotMember, ErrNotLeader, ErrInCallback, ErrStopped, and the error of ctx.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node().ReadIndex(ctx) }
 
 // Ask sends a question to the [Config.Answer] function of a member, which may be this one,
@@ -204,7 +208,15 @@ func (n *Node) Stop(ctx context.Context) error {
 // Close stops the node at once. It returns when all goroutines have ended and all files are
 // synced and closed. It may be called more than once. If a write to the log hangs for several
 // election timeouts, Close returns ErrStalled instead of waiting for it.
+//
+// If the node has called the caller, as in Config.OnEvent or the state machine, Close returns nil
+// without waiting. [Node.Done] is then closed after the callback has returned.
 func (n *Node) Close() error {
+	if current := n.node(); current.InCallback() || n.run.first.InCallback() {
+		current.BeginClose()
+		go n.Close() //nolint:errcheck // Node.Err returns the error
+		return nil
+	}
 	err := n.run.first.Close()
 	if second := n.run.second.Load(); second != nil {
 		err = second.Close()

@@ -1,6 +1,7 @@
 package muster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -180,7 +181,8 @@ func (s *starting) nodeConfig() node.Config {
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,
 	},
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes,
-		Network: cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
+		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second),
+		Network:      cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room,
 		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
 		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval,

@@ -166,9 +166,13 @@ const (
 	CodeSnapshotFailed      = "snapshot_failed"
 	CodeSnapshotSlow        = "snapshot_slow"
 	CodeDiskStalled         = "disk_stalled"
-	CodeApplyStalled        = "apply_stalled"
 	CodeDiskLow             = "disk_low"
 	CodeDiskFull            = "disk_full"
+
+	// The state machine.
+	CodeApplySlow    = "apply_slow"
+	CodeApplyStalled = "apply_stalled"
+	CodeStateDiffers = "state_differs"
 
 	// Damaged files.
 	CodeDamageRepairing     = "damage_repairing"

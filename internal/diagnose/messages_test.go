@@ -32,6 +32,7 @@ var sections = map[string]string{
 	"table_migration.go":   "Migration",
 	"table_connections.go": "Refused connections",
 	"table_disk.go":        "Snapshots and the disk",
+	"table_machine.go":     "The state machine",
 	"table_damage.go":      "Damaged files",
 	"table_stopped.go":     "The node has stopped",
 }

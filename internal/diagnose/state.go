@@ -27,6 +27,8 @@ type State struct {
 	DiskLow      *event.DiskSpace // nil if there is enough free space
 	DiskStalled  time.Duration    // 0 if the disk works
 	ApplyStalled time.Duration    // 0 if the state machine works
+	Backlog      *Backlog         // nil if the state machine keeps up
+	Comparison   Comparison       // the last one of the members' states
 
 	SnapshotTime time.Duration // how long the node has been taking a snapshot; 0 if it takes none
 	SnapshotErr  error         // why the last snapshot could not be taken, or nil
@@ -49,7 +51,8 @@ func Why(s *State) []event.Reason {
 	if s.Status.Leader == 0 {
 		noLeader, sources = whyNoLeader(s), whySources(s)
 	}
-	out := slices.Concat(whyStalled(s), noLeader, whyTransfers(s), whyDisk(s), s.Core, sources, whyPeers(s), whyRefused(s), whyClocks(s))
+	out := slices.Concat(whyStalled(s), noLeader, whyMachine(s), whyTransfers(s), whyDisk(s), s.Core, sources,
+		whyPeers(s), whyRefused(s), whyClocks(s))
 	running := map[cluster.NodeID]bool{}
 	addRunning(running, &s.Reach)
 	adviseRepair(&s.Status, s.Status.Self.Name, out, running)

@@ -31,8 +31,6 @@ var (
 	DiskStalledCluster = reason[func(time time.Duration) Reason](event.CodeDiskStalled,
 		"the disk of this node has been stalled for {time}: writes to the log don't finish, or take too long; "+
 			"until it works again, this node leads only if no other voter can", "")
-	ApplyStalled = reason[func(time time.Duration) Reason](event.CodeApplyStalled,
-		"the state machine of this node has been stalled for {time}: it has not finished a batch of commands", checkDisk)
 	DiskLow = reason[func(free, total, directory string) Reason](event.CodeDiskLow,
 		"{free} of {total} are free on the disk of {directory}; when it is full, this node takes no more writes",
 		"free some space there, outside the data directory; or stop this node and move its data directory to a larger disk")

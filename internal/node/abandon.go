@@ -15,6 +15,9 @@ import (
 // permanently lost. While the node is still probing a founder, AbandonGenesis retries
 // until ctx ends.
 func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	for {
 		answer := make(chan error, 1)
 		if !n.call(func() { answer <- n.m.AbandonGenesis(gone) }) {
@@ -38,7 +41,7 @@ func (n *Node) AbandonGenesis(ctx context.Context, gone []string) error {
 		if _, err := receive(ctx, n, time.After(n.cfg.Heartbeat)); errors.Is(err, ErrStopped) {
 			return err
 		} else if err != nil {
-			return fmt.Errorf("%w: %s", ErrRefused, no.Reason)
+			return fmt.Errorf("%w: %s: %w", ErrRefused, no.Reason, err)
 		}
 	}
 }

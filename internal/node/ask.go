@@ -18,13 +18,21 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 	switch {
 	case n.ctx.Err() != nil:
 		return nil, n.stoppedErr()
+	case ctx.Err() != nil:
+		return nil, ctx.Err()
 	case !v.InCluster():
 		return nil, ErrNotMember
 	case len(question) > wire.MaxQuestion:
 		return nil, fmt.Errorf("%w: the request has %d bytes, but the limit is %d", ErrTooLarge, len(question), wire.MaxQuestion)
 	case to == v.Status.Self.ID:
-		return n.answerResult(to, n.answerQuestion(ctx, to, question))
+		answer, err := n.answerResult(to, n.answerQuestion(ctx, to, question))
+		return answer, withContext(ctx, err)
 	}
+	answer, err := n.askPeer(ctx, to, question)
+	return answer, withContext(ctx, err)
+}
+
+func (n *Node) askPeer(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
 	a, sent, err := n.tr.Ask(ctx, to, question)
 	refusal, refused := errors.AsType[*wire.Refusal](err)
 	switch {
@@ -60,7 +68,7 @@ func (n *Node) answerResult(by cluster.NodeID, a wire.Answer) ([]byte, error) {
 }
 
 // Question implements transport.Handler.
-func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte) wire.Answer {
+func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte) (a wire.Answer) {
 	n, v := (*Node)(x), x.live.view.Load()
 	r := v.CheckPeer(peer, true) // check again: the peer may have been removed since it connected
 	switch {
@@ -69,7 +77,10 @@ func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte
 	case !v.InCluster() || peer.ClusterID != v.Status.ClusterID:
 		return declined("only members of the same cluster may ask")
 	}
-	return n.answerQuestion(ctx, peer.Self.NodeID, question)
+	n.callbacks.answering.Add(1)
+	defer n.callbacks.answering.Add(-1)
+	n.own(func() { a = n.answerQuestion(ctx, peer.Self.NodeID, question) })
+	return a
 }
 
 // answerQuestion calls the Answer function of this node.

@@ -41,6 +41,9 @@ func (n *Node) awaitReply(ctx context.Context, ask func(reply func(wire.ChangeRe
 // Change makes a membership or policy change, whichever member leads. It repeats the request,
 // with the same request ID, until the change is applied or refused, or ctx ends.
 func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, error) {
+	if err := n.checkCaller(ctx); err != nil {
+		return wire.ChangeReply{}, err
+	}
 	c.Request = rand.Text()
 	unknown := false
 	var last wire.ChangeReply
@@ -71,9 +74,9 @@ func (n *Node) Change(ctx context.Context, c wire.Change) (wire.ChangeReply, err
 			return last, n.stoppedErr()
 		case <-ctx.Done():
 			if unknown {
-				return last, fmt.Errorf("%w: %s", ErrUnknownOutcome, last.Reason)
+				return last, fmt.Errorf("%w: %s: %w", ErrUnknownOutcome, last.Reason, ctx.Err())
 			}
-			return last, fmt.Errorf("%w: %s", ErrNotLeader, last.Reason)
+			return last, fmt.Errorf("%w: %s: %w", ErrNotLeader, last.Reason, ctx.Err())
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,23 +28,36 @@ func (n *Node) end() {
 	<-n.ctx.Done()
 	cause := context.Cause(n.ctx)
 	closed := make(chan error, 1)
-	go func() { closed <- n.closeAll(cause) }()
+	go n.own(func() { closed <- n.closeAll(cause) })
 	err := n.awaitClosed(closed)
+	eventErr := n.awaitEvents()
+	err = cmp.Or(err, eventErr)
 	if !errors.Is(cause, errClosed) {
 		err = cause // errors of closing may be consequences of cause
 	}
 	if recorded := n.damage.stopErr.Load(); recorded != nil {
 		err = *recorded
 	}
-	n.err = err
+	n.err.Store(&err)
 	defer close(n.done)
 	if errors.Is(cause, errReplaced) {
 		return
 	}
 	e := event.Stopped{Err: errorText(err)}
 	n.log.Info(e.Text(), "event", e.Kind())
-	if n.cfg.OnEvent != nil {
+	if n.cfg.OnEvent != nil && eventErr == nil {
 		n.cfg.OnEvent(e)
+	}
+}
+
+// awaitEvents waits until the remaining events are delivered.
+func (n *Node) awaitEvents() error {
+	limit := closeLimits * n.stallLimit()
+	select {
+	case <-n.eventsEnded:
+		return nil
+	case <-time.After(limit):
+		return fmt.Errorf("the node is closed, but Config.OnEvent has not returned for %s", event.Span(limit.Milliseconds()))
 	}
 }
 
@@ -62,18 +76,22 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		if writing := n.writing.elapsed(); took >= limit && writing >= writeLimits*limit {
 			return fmt.Errorf("%w: a write to the log has not finished for %s", ErrStalled, event.Span(writing.Milliseconds()))
 		}
-		if took >= closeLimits*limit {
-			return fmt.Errorf("%w: closing has not finished for %s", ErrStalled, event.Span(took.Milliseconds()))
+		switch span := event.Span(took.Milliseconds()); {
+		case took < closeLimits*limit:
+		case n.callbacks.answering.Load() > 0:
+			return fmt.Errorf("closing has not finished for %s, because Config.Answer does not return when its context ends", span)
+		case n.callbacks.applying.Load():
+			return fmt.Errorf("%w, or the state machine is blocked: a call of it has not returned for %s", ErrStalled, span)
+		default:
+			return fmt.Errorf("%w: closing has not finished for %s", ErrStalled, span)
 		}
 	}
 }
 
-// closeAll waits until all goroutines have ended, fails the remaining requests with cause, and
-// closes all files.
-func (n *Node) closeAll(cause error) error {
-	left := n.in.close()
-	_ = n.tr.Close() // ends all calls of the handler
-	n.wg.Wait()
+// failRequests ends all proposals and reads with cause. left holds those that the event loop has
+// not taken.
+func (n *Node) failRequests(left inputs, cause error) {
+	<-n.loopEnded
 	for _, p := range left.proposals {
 		p.Finish(nil, stopped(cause))
 	}
@@ -86,6 +104,15 @@ func (n *Node) closeAll(cause error) error {
 	for _, p := range n.waiters.drain() {
 		p.Finish(nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, stopped(cause)))
 	}
+}
+
+// closeAll fails the remaining requests with cause, waits until all goroutines have ended, and
+// closes all files.
+func (n *Node) closeAll(cause error) error {
+	left := n.in.close()
+	n.wg.Go(func() { n.failRequests(left, cause) }) // at once, because a callback may wait for a request
+	_ = n.tr.Close()                                // ends all calls of the handler
+	n.wg.Wait()
 	n.m.Close()
 	if n.idle {
 		return nil
@@ -106,14 +133,17 @@ func (n *Node) closeAll(cause error) error {
 	return errors.Join(errs...)
 }
 
+// BeginClose stops the node like Close, but doesn't wait.
+func (n *Node) BeginClose() { n.cancel(errClosed) }
+
 // Close stops the node. It returns when all goroutines have ended and all files are synced and
 // closed, or with ErrStalled if the disk has stalled. If the node has already stopped because
 // of an error, Close returns nil; see Err.
 func (n *Node) Close() error {
-	n.cancel(errClosed)
+	n.BeginClose()
 	<-n.done
 	if errors.Is(context.Cause(n.ctx), errClosed) {
-		return n.err
+		return n.Err()
 	}
 	return nil
 }

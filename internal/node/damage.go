@@ -30,9 +30,9 @@ type damageState struct {
 // watchDamage starts the goroutines that find and repair damage.
 func (n *Node) watchDamage() {
 	n.emitDamage()
-	n.wg.Go(n.scrub)
+	n.spawn(n.scrub)
 	if machine, ok := n.cfg.Disk.Machine.(statemachine.Verifier); ok {
-		n.wg.Go(func() {
+		n.spawn(func() {
 			select {
 			case err := <-machine.Damaged():
 				n.fail(err)
@@ -157,15 +157,15 @@ func StartIdle(cfg Config, repair func(ctx context.Context, report func(event.Re
 	n := newNode(cfg)
 	n.idle, n.m = true, member.NewIdle(n.cfg.Config, (*runtime)(n))
 	n.emitDamage()
-	n.wg.Go(n.loop)
-	n.wg.Go(n.deliverEvents)
-	n.wg.Go(func() {
+	n.spawn(n.loop)
+	go n.own(n.deliverEvents)
+	n.spawn(func() {
 		n.fail(cmp.Or(repair(n.ctx, func(r event.Reason) {
 			if was := n.damage.waiting.Swap(&r); was == nil || was.Code != r.Code {
 				n.log.Warn(r.Text, "reason", r.Code, "way_out", r.WayOut)
 			}
 		}), errReplaced))
 	})
-	go n.end()
+	go n.own(n.end)
 	return n
 }

@@ -20,7 +20,7 @@ func (n *Node) discover() {
 	for _, p := range n.cfg.Discovery {
 		s := &source{Provider: p}
 		n.sources = append(n.sources, s)
-		n.wg.Go(func() {
+		n.spawn(func() {
 			s.Find(n.ctx, n.cfg.Self.PeerAddr, func(addrs []string, err error) { n.handleDiscovery(s, addrs, err) })
 		})
 	}

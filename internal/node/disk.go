@@ -49,7 +49,7 @@ func (n *Node) waitWhenFull() {
 		}
 	})
 	n.cfg.Room.Begin()
-	n.wg.Go(n.logDiskFull)
+	n.spawn(n.logDiskFull)
 }
 
 // diskFull returns the error of a write that waits because the disk is full, or nil if no write

@@ -71,6 +71,9 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	if req.Reach != nil {
 		return n.answerReach(peer)
 	}
+	if req.Hash != nil {
+		return n.answerHash(peer, *req.Hash)
+	}
 	answer := make(chan wire.Response, 1)
 	if n.call(func() { n.m.Control(peer, req, func(r wire.Response) { answer <- r }) }) {
 		if r, err := receive(ctx, n, answer); err == nil {
@@ -78,6 +81,18 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 		}
 	}
 	return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
+}
+
+// notMemberResponse is the response to a request that only members may send.
+func notMemberResponse() wire.Response {
+	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+}
+
+// roundTrip calls Config.OnRoundTrip.
+func (n *Node) roundTrip(to cluster.NodeID, took time.Duration) {
+	if n.cfg.OnRoundTrip != nil {
+		n.own(func() { n.cfg.OnRoundTrip(to, took) })
+	}
 }
 
 // linkChanged passes an event on the connections to a peer to the member.

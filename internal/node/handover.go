@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,6 +18,9 @@ import (
 // returns when that is done, has failed, or ctx ends. Failures are only logged,
 // because the node can stop anyway.
 func (n *Node) HandOver(ctx context.Context) {
+	if n.checkCaller(ctx) != nil {
+		return
+	}
 	n.awaitPromotion(ctx)
 	var steps []wire.Step
 	for ctx.Err() == nil && n.leads(n.live.view.Load()) {
@@ -82,6 +86,9 @@ func (n *Node) standDown(ctx context.Context, steps []wire.Step) {
 // node sees the new leader. If the ID is 0, the leader chooses a voter, and tries
 // another voter if the first does not lead within two election timeouts.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
+	if err := n.checkCaller(ctx); err != nil {
+		return err
+	}
 	old := n.live.view.Load().Status.Leader
 	if to != 0 && old == to {
 		return nil
@@ -98,6 +105,9 @@ func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 		_, err := n.Change(try, wire.Change{Steps: []wire.Step{{Op: wire.OpTransfer, Member: cluster.Member{ID: to}}}, Why: "asked for"})
 		cancel()
 		if err != nil && !(retry && to == 0 && n.lostLeadership(old)) {
+			if retry && ctx.Err() != nil && !errors.Is(err, ErrUnknownOutcome) { // the earlier request may still succeed
+				err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+			}
 			return err
 		}
 		try, cancel = context.WithTimeout(ctx, 2*n.electionTimeout())

@@ -13,6 +13,9 @@ type termKey struct{ node *Node }
 
 // Lead calls work once in each term in which this node leads; see muster.Node.Lead.
 func (n *Node) Lead(ctx context.Context, work func(ctx context.Context, term uint64)) error {
+	if n.callbacks.inApplier() {
+		return errInApplier
+	}
 	var last, term uint64
 	for {
 		if err := n.wait(ctx, func(v *member.View) bool { term = ledTerm(v); return term > last }); err != nil {

@@ -53,6 +53,9 @@ func (n *Node) wait(ctx context.Context, ok func(*member.View) bool) error {
 // Ready waits until this node is a member, knows the leader, and has applied everything that
 // was committed at that time; see muster.Node.Ready.
 func (n *Node) Ready(ctx context.Context) error {
+	if n.callbacks.inApplier() {
+		return errInApplier
+	}
 	err := n.wait(ctx, func(v *member.View) bool { return v.InCluster() && v.Status.Leader != 0 })
 	if err == nil {
 		_, err = n.ReadIndex(ctx)

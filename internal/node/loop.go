@@ -10,6 +10,7 @@ import (
 // loop runs the event loop until the node ends. It never waits for the network, the appender
 // or the applier. It rarely uses the disk itself; see loopStalled.
 func (n *Node) loop() {
+	defer close(n.loopEnded)
 	ticker := time.NewTicker(n.cfg.Heartbeat)
 	defer ticker.Stop()
 	defer n.recoverLogPanic()
@@ -45,6 +46,7 @@ func (n *Node) loop() {
 		n.recordConfirmedReads()
 		if ticked {
 			n.m.AfterTick()
+			n.admitWaiting()
 		}
 	}
 }
@@ -76,9 +78,12 @@ func (n *Node) step(in inputs) {
 // onLoop runs work on the event loop and returns its result. If it returns an error, the event
 // loop may still run work later.
 func onLoop[T any](ctx context.Context, n *Node, work func() T) (T, error) {
+	var none T
+	if err := ctx.Err(); err != nil {
+		return none, err
+	}
 	out := make(chan T, 1)
 	if !n.call(func() { out <- work() }) {
-		var none T
 		return none, n.stoppedErr()
 	}
 	return receive(ctx, n, out)

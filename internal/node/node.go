@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/timeline"
+	"github.com/musterhq/muster/statemachine"
 )
 
 // Config configures a node. All fields must be valid. The node closes the fields whose
@@ -35,6 +36,7 @@ type Config struct {
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
 	Room            *diskio.Room                          // makes writes wait while the disk is full
 	MaxCommandBytes int
+	HashInterval    time.Duration // between two comparisons of the states; 0 or less: no comparison
 
 	Dir           *datadir.Dir    // owned
 	Journal       *damage.Journal // of Dir
@@ -71,6 +73,9 @@ type Node struct {
 	waiters waiters
 	pending atomic.Int64     // approximate size of all commands in calls of Propose, in bytes
 	reading map[uint64]*read // by token; owned by the event loop
+	backlog backlog
+	capture *capture // the last one, or nil; owned by the applier
+	hashes  hashes
 
 	// Finished proposals and reads, for reuse. Each node has its own pools, because a channel
 	// that was made in a testing/synctest bubble can't be used outside it.
@@ -89,9 +94,13 @@ type Node struct {
 
 	ctx    context.Context // ends when the node has to stop; its cause says why
 	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup // all goroutines of the node except end
-	done   chan struct{}  // closed when the node has ended; see end
-	err    error          // valid when done is closed; see Close
+	wg     sync.WaitGroup        // all goroutines of the node except end and deliverEvents
+	done   chan struct{}         // closed when the node has ended; see end
+	err    atomic.Pointer[error] // set before the Stopped event; see Err
+
+	callbacks   callbacks
+	loopEnded   chan struct{} // closed when the event loop has returned
+	eventsEnded chan struct{} // closed when deliverEvents has returned
 }
 
 // newNode returns a node that has no member yet, and no goroutines.
@@ -99,8 +108,10 @@ func newNode(cfg Config) *Node {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.With("node", cfg.Self.Name),
 		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
-		reading: map[uint64]*read{}, done: make(chan struct{}),
+		reading: map[uint64]*read{}, done: make(chan struct{}), loopEnded: make(chan struct{}), eventsEnded: make(chan struct{}),
 	}
+	n.backlog.cost.Store(int64(assumedCost))
+	n.hashes.rounds = map[uint64]*round{}
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
 	n.clocks.last = map[cluster.NodeID]skew{}
@@ -115,7 +126,7 @@ func newNode(cfg Config) *Node {
 		Listeners:      cfg.Listeners,
 		Handler:        (*handler)(n),
 		Logger:         n.log,
-		RoundTrip:      cfg.OnRoundTrip,
+		RoundTrip:      n.roundTrip,
 		OnTLSFailure:   n.tlsFailed,
 		OnLink:         n.linkChanged,
 		RedialInterval: replica.FailoverStep(n.electionTimeout()),
@@ -137,18 +148,24 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.m = m
 	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
+	if _, ok := a.Machine.(statemachine.Capturer); ok {
+		a.Capture = n.captureCheckpoint
+	}
 	n.recordIndexes(a)
 	n.discover() // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
-	n.wg.Go(n.loop)
-	n.wg.Go(n.appender)
-	n.wg.Go(func() { n.applier(a) })
-	n.wg.Go(n.deliverEvents)
-	n.wg.Go(n.compareClocks)
-	n.wg.Go(n.watchDisk)
+	n.spawn(n.loop)
+	n.spawn(n.appender)
+	n.spawn(func() { n.applier(a) })
+	go n.own(n.deliverEvents)
+	if _, ok := a.Machine.(statemachine.Hasher); ok && cfg.HashInterval > 0 {
+		n.spawn(n.compareStates)
+	}
+	n.spawn(n.compareClocks)
+	n.spawn(n.watchDisk)
 	n.waitWhenFull()
 	n.watchDamage()
-	go n.end()
+	go n.own(n.end)
 	return n, nil
 }
 
@@ -174,12 +191,10 @@ func (n *Node) Done() <-chan struct{} { return n.done }
 // Err returns the error that stopped the node, or the error of Close. It is nil while the node
 // runs.
 func (n *Node) Err() error {
-	select {
-	case <-n.done:
-		return n.err
-	default:
-		return nil
+	if err := n.err.Load(); err != nil {
+		return *err
 	}
+	return nil
 }
 
 // emit logs an event and queues it for Config.OnEvent. Any goroutine may call it.
@@ -192,6 +207,7 @@ func (n *Node) emit(e event.Event) {
 
 // deliverEvents calls Config.OnEvent with each event, in order, until the node ends.
 func (n *Node) deliverEvents() {
+	defer close(n.eventsEnded)
 	for {
 		es := n.events.take(n.ctx.Done())
 		if es == nil {

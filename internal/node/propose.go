@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/node/member"
@@ -23,6 +24,8 @@ type proposal struct {
 	result   statemachine.Result
 	err      error
 	traced   *timeline.Request // nil if the proposal is not traced
+
+	uncommitted atomic.Bool // counted in backlog.uncommitted
 }
 
 // Finish delivers the result to the goroutine that waits for the proposal. It must be
@@ -36,6 +39,9 @@ func (p *proposal) Finish(r statemachine.Result, err error) {
 // Propose replicates a command and returns the result of this member's state machine; see
 // muster.Node.Propose.
 func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, error) {
+	if err := n.checkCaller(ctx); err != nil {
+		return nil, err
+	}
 	if len(cmd) > n.cfg.MaxCommandBytes {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(cmd), n.cfg.MaxCommandBytes)
 	}
@@ -53,47 +59,80 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 	defer n.pending.Add(-size)
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
+		if err := n.admit(ctx); err != nil {
+			return nil, err
+		}
 		result, err := n.proposeOnce(ctx, term, cmd)
+		if errors.Is(err, errGivenUp) {
+			return nil, n.notProposed(ctx)
+		}
 		// A rejected command was not applied, so it is safe to propose it again, unless it
 		// was meant for the term that has ended.
 		if !errors.Is(err, errRejected) || ctx.Err() != nil || term != 0 {
-			return result, err
+			return result, withContext(ctx, err)
 		}
 	}
+}
+
+// notProposed returns the error for a command whose context ended before the command was proposed.
+func (n *Node) notProposed(ctx context.Context) error {
+	err := fmt.Errorf("%w: %w", errGivenUp, ctx.Err())
+	switch missing := n.noLeaderErr(); {
+	case missing != nil:
+		return fmt.Errorf("%w: %w", missing, err)
+	case errors.Is(ctx.Err(), context.DeadlineExceeded) && n.backlog.timeFor(n.unapplied()) > shortBacklog:
+		return fmt.Errorf("%w: %w", ErrOverloaded, err)
+	}
+	return err
 }
 
 // errRejected is the error of a proposal that the leader did not add to its log. The command
 // was not applied and never will be.
 var errRejected = fmt.Errorf("%w: leadership moved", ErrNotLeader)
 
+// proposeOnce proposes a command that was admitted, and waits for the result.
 func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte) (statemachine.Result, error) {
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
 	p.cmd, p.term, p.traced = cmd, term, n.tracedRequest(ctx)
-	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
-		return nil, n.stoppedErr()
+	p.uncommitted.Store(true)
+	result, finished, err := n.submit(ctx, p)
+	if p.uncommitted.Swap(false) {
+		n.backlog.uncommitted.Add(-1)
+		n.admitWaiting()
 	}
-	// The event loop, the applier or closeAll finishes the proposal, unless a stalled disk
-	// blocks them.
-	select {
-	case <-p.done:
-	case <-n.done:
-		return p.unfinished(0)
-	case <-ctx.Done():
-		n.call(func() { n.cancelProposal(p) })
-		return p.unfinished(n.electionTimeout())
+	if finished {
+		*p = proposal{done: p.done} // nobody uses p after Finish
+		n.spareProposals.Put(p)
 	}
-	result, err := p.result, p.err
-	*p = proposal{done: p.done} // nobody uses p after Finish
-	n.spareProposals.Put(p)
 	return result, err
 }
 
+// submit passes p to the event loop and waits for its result. If finished is false, the event loop
+// or the applier may still use p.
+func (n *Node) submit(ctx context.Context, p *proposal) (_ statemachine.Result, finished bool, _ error) {
+	if !n.in.put(func(in *inputs) { in.proposals = append(in.proposals, p) }) {
+		return nil, false, n.stoppedErr()
+	}
+	// The event loop, the applier or closeAll finishes the proposal, unless a stalled disk
+	// blocks them.
+	var timeout time.Duration
+	select {
+	case <-p.done:
+		return p.result, true, p.err
+	case <-n.done:
+	case <-ctx.Done():
+		n.call(func() { n.cancelProposal(p) })
+		timeout = n.electionTimeout()
+	}
+	result, err := p.unfinished(timeout)
+	return result, false, err
+}
+
 // unfinished waits for p's result, and returns ErrUnknownOutcome if no result arrives
-// within timeout. The proposal must not be returned to the pool, because the event
-// loop or the applier may still use it.
+// within timeout.
 func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error) {
 	select {
 	case <-p.done:
@@ -109,7 +148,7 @@ func (p *proposal) unfinished(timeout time.Duration) (statemachine.Result, error
 }
 
 // errGivenUp is the error of a proposal whose context ended before the command was proposed.
-var errGivenUp = fmt.Errorf("%w: the request ended before the command was proposed", ErrNotLeader)
+var errGivenUp = errors.New("the request ended before the command was proposed")
 
 // propose passes commands to the member. It is called on the event loop.
 func (n *Node) propose(ps []*proposal) {
@@ -195,6 +234,10 @@ func (w *waiters) count() int {
 func (w *waiters) get(seq uint64) *proposal {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	return w.getLocked(seq)
+}
+
+func (w *waiters) getLocked(seq uint64) *proposal {
 	if i := seq - w.first; seq >= w.first && i < uint64(len(w.list)) {
 		return w.list[i]
 	}

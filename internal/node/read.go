@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/musterhq/muster/internal/timeline"
@@ -28,6 +29,9 @@ func (r *read) finish(index uint64, err error) {
 // ReadIndex waits until the state machine has applied everything that was committed before the
 // call; see muster.Node.ReadIndex.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
+	if err := n.checkCaller(ctx); err != nil {
+		return 0, err
+	}
 	if n.live.view.Load().CutOff {
 		return 0, errCutOff
 	}
@@ -49,7 +53,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 		return 0, n.stoppedErr()
 	case <-ctx.Done():
 		n.call(func() { n.cancelRead(r) })
-		return 0, fmt.Errorf("%w: %w", n.readErr(), ctx.Err())
+		return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 	}
 }
 
@@ -76,16 +80,28 @@ func (n *Node) cancelRead(r *read) {
 	}
 }
 
-// readErr returns the error for a read whose context ended before the read was confirmed.
-func (n *Node) readErr() error {
-	v := n.live.view.Load()
-	switch {
-	case v.InCluster() && v.Status.Leader == 0:
-		return ErrNotLeader
-	case !v.InCluster():
-		return ErrNotMember
+// readErr returns the error for a read whose context ended before the read was done.
+func (n *Node) readErr(ctx context.Context) error {
+	switch missing := n.noLeaderErr(); {
+	case missing != nil:
+		return missing
+	case n.unapplied() > 0:
+		return errors.New("the state machine has not applied all committed commands yet")
+	case errors.Is(ctx.Err(), context.Canceled):
+		return errors.New("the read was not confirmed yet")
 	}
 	return errNoAnswer
+}
+
+// noLeaderErr returns ErrNotMember or ErrNotLeader if this node knows no leader, and otherwise nil.
+func (n *Node) noLeaderErr() error {
+	switch v := n.live.view.Load(); {
+	case !v.InCluster():
+		return ErrNotMember
+	case v.Status.Leader == 0:
+		return ErrNotLeader
+	}
+	return nil
 }
 
 var errNoAnswer = fmt.Errorf("%w: no quorum has confirmed the leader in time", ErrNotLeader)

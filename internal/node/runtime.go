@@ -25,7 +25,7 @@ func (b *runtime) SetPeers(addrs map[cluster.NodeID]string) { b.tr.SetPeers(addr
 // Call implements member.Network.
 func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout time.Duration, done member.CallDone) {
 	n := (*Node)(b)
-	n.wg.Go(func() {
+	n.spawn(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, timeout)
 		defer cancel()
 		resp, hello, err := n.tr.Call(ctx, addr, to, req)
@@ -38,14 +38,19 @@ func (b *runtime) Append(j member.AppendJob) { b.appends.put(j) }
 
 // Apply implements member.Workers.
 func (b *runtime) Apply(j member.ApplyJob) {
-	(*Node)(b).recordCommit(j)
+	n := (*Node)(b)
+	n.recordCommit(j)
+	if j.Apply != nil {
+		n.countCommitted(j.Apply.Entries)
+		n.hashes.noteHashPoints(j.Apply.Entries)
+	}
 	b.applies.put(j)
 }
 
 // Later implements member.Workers.
 func (b *runtime) Later(work, done func()) {
 	n := (*Node)(b)
-	n.wg.Go(func() {
+	n.spawn(func() {
 		work()
 		n.call(done)
 	})

@@ -38,12 +38,12 @@ const sendAttempts = 10
 // Stream implements member.Network.
 func (b *runtime) Stream(to cluster.NodeID, img *snapshot.Snapshot, m *raftpb.Message, done func(error)) {
 	n := (*Node)(b)
-	n.wg.Go(func() {
+	n.spawn(func() {
 		err := n.stream(to, img, m)
 		p, _ := n.streams.progressTo(to)
+		n.streams.ended(to, img.Index, err)
 		n.emit(event.SnapshotSending{To: to, Name: n.memberName(to), Index: img.Index, Sent: p.at, Total: img.Size(),
 			Done: err == nil, Err: errorText(err)})
-		n.streams.ended(to, img.Index, err)
 		n.call(func() { done(err) })
 	})
 }

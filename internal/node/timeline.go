@@ -21,7 +21,7 @@ func (n *Node) tracedRequest(ctx context.Context) *timeline.Request {
 	return timeline.RequestFrom(ctx)
 }
 
-// stepStart returns the start time for recordWrites or recordApplies.
+// stepStart returns the start time for recordWrites.
 func (n *Node) stepStart() time.Time {
 	if n.cfg.Timeline == nil {
 		return time.Time{}

@@ -36,6 +36,8 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		DiskLow:      n.diskLow.Load(),
 		DiskStalled:  max(time.Duration(self.DiskStalled)*time.Millisecond, n.loopStalled()),
 		ApplyStalled: time.Duration(self.ApplyStalled) * time.Millisecond,
+		Backlog:      n.slowApply(),
+		Comparison:   n.lastComparison(v),
 		SnapshotTime: v.SnapshotTime,
 		SnapshotErr:  v.SnapshotErr,
 		Transfers:    n.streams.transfers(now, n.cfg.SnapshotRate),
@@ -112,7 +114,7 @@ func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) e
 func (n *Node) answerReach(peer wire.Hello) wire.Response {
 	v := n.live.view.Load()
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
-		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+		return notMemberResponse()
 	}
 	s := n.state(v)
 	why, err := json.Marshal(diagnose.Why(s))

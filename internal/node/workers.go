@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/snapshot"
@@ -44,6 +45,7 @@ func (n *Node) restore(img *snapshot.Snapshot) error {
 
 // applier calls the state machine until the node ends.
 func (n *Node) applier(a *member.Applier) {
+	n.callbacks.setApplier()
 	defer func() {
 		for _, w := range a.Unfinished() {
 			if w != nil {
@@ -57,15 +59,42 @@ func (n *Node) applier(a *member.Applier) {
 			return
 		}
 		for len(jobs) > 0 {
-			start := n.stepStart()
-			applied, done, err := a.RunBatch(jobs)
+			if n.ctx.Err() != nil {
+				return // the next start applies the rest
+			}
+			n.callbacks.applying.Store(true)
+			finished, err := n.applyBatch(a, jobs)
+			n.callbacks.applying.Store(false)
 			if err != nil {
 				n.fail(err)
 				return
 			}
-			n.recordApplies(jobs[:applied], start)
-			n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })
-			jobs = jobs[applied:]
+			jobs = jobs[finished:]
 		}
 	}
+}
+
+// applyBatch carries out jobs from the front of the slice, and returns how many it has finished.
+func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished int, err error) {
+	if jobs[0].Restore != nil {
+		n.endCapture()
+	}
+	a.MaxCommands = n.backlog.batchLimit()
+	start := time.Now()
+	finished, done, err := a.RunBatch(jobs)
+	if err != nil {
+		return 0, err
+	}
+	batch := a.LastBatch()
+	if batch.Applied > 0 {
+		n.backlog.measure(batch.Applied, time.Since(start))
+	}
+	n.backlog.queued.Add(-int64(batch.Commands))
+	n.admitWaiting()
+	n.recordApplies(jobs[:finished], start)
+	n.in.put(func(in *inputs) { in.completed = append(in.completed, done...) })
+	if batch.HashPoint {
+		err = n.hashState(a.Through())
+	}
+	return finished, err
 }

@@ -1,0 +1,29 @@
+package diagnose
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/event"
+)
+
+// Advice that several reasons about the state machine share.
+const findNondeterminism = "fix what makes Apply, Save or Load depend on more than the commands, such as a clock, " +
+	"the order of a map, or a change of the state outside Apply; "
+
+// The reasons about the state machine.
+var (
+	ApplySlow = reason[func(time string, commands int) Reason](event.CodeApplySlow,
+		"the state machine of this node is too slow for the load: it takes {time} for a command, with {commands:command} waiting; "+
+			"new commands wait, or are refused as overloaded",
+		"send fewer or cheaper commands, or make the state machine faster")
+	ApplyStalled = reason[func(time time.Duration) Reason](event.CodeApplyStalled,
+		"the state machine of this node has been stalled for {time}: it has not finished a batch of commands",
+		"find out what the state machine waits for: a dump of the program's goroutines shows it. If it waits for its files, "+checkDisk)
+	StateDiffers = reason[func(names, others []string, index uint64) Reason](event.CodeStateDiffers,
+		"the state of {names} differs from that of {others} at index {index}",
+		findNondeterminism+"then stop {names}, one at a time, keep a copy of the data directory, and start the member under "+
+			"the same name with "+emptyAndJoin)
+	StateDiffersNoMajority = reason[func(names []string, index uint64) Reason](event.CodeStateDiffers,
+		"the states of {names} differ at index {index}, and no majority of them agrees",
+		findNondeterminism+"then back up the member whose state you want to keep, and restore the cluster from that backup")
+)

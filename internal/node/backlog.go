@@ -1,0 +1,262 @@
+package node
+
+import (
+	"container/list"
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// A command that is in the log must be applied, even if its caller has given up. If commands
+// arrived faster than the state machine applies them, the log would soon hold only such commands.
+// So a command is proposed only while the backlog, the time that the state machine needs for
+// the commands before it, is short. Otherwise its caller waits in a queue, which it can leave
+// without consequences, or is refused if its turn would come too late.
+const (
+	// maxBacklog is the longest backlog behind which a command is proposed. The backlog must
+	// also be at most two thirds of the time until the caller's deadline.
+	maxBacklog = time.Second
+	// shortBacklog is a backlog that is acceptable for every deadline.
+	shortBacklog = 10 * time.Millisecond
+	// assumedCost is the time for one command until the first one has been measured.
+	assumedCost = 10 * time.Millisecond
+	// recheckInterval is the time between two checks of whether a waiting caller must be refused.
+	// The first check is not made at once, because a state machine that has been getting single
+	// commands may be much faster with the large batches of a burst.
+	recheckInterval = 100 * time.Millisecond
+	// overloadReport is how long Why reports a refusal.
+	overloadReport = 5 * time.Second
+)
+
+// backlog estimates how long the state machine needs for the commands that it has not applied.
+type backlog struct {
+	queued      atomic.Int64  // commands that the applier has got, but not applied
+	queuedIndex atomic.Uint64 // index of the last entry that the applier has got
+	uncommitted atomic.Int64  // commands of this member that are admitted, but not queued yet
+	cost        atomic.Int64  // time for one command, in nanoseconds
+	waiting     atomic.Int64  // callers.Len()
+
+	mu        sync.Mutex
+	callers   list.List     // of *caller, in the order of arrival
+	lastCost  time.Duration // time for one command in the last batch
+	measured  bool
+	refusedAt time.Time
+}
+
+// caller is a call of Propose that waits for a shorter backlog.
+type caller struct {
+	deadline time.Time // zero: none
+	admitted chan struct{}
+	place    *list.Element // in backlog.callers; nil once the caller is admitted
+	number   int64         // one more than that of the caller before it
+}
+
+// patience returns the longest wait that the caller accepts before its command is applied.
+func (c *caller) patience() time.Duration {
+	if c.deadline.IsZero() {
+		return math.MaxInt64
+	}
+	return time.Until(c.deadline) / 3 * 2
+}
+
+// unapplied returns the number of committed commands that are not applied. Raft passes only a
+// limited size of entries to the applier; each further entry counts as one command.
+func (n *Node) unapplied() int64 {
+	passed := max(n.backlog.queuedIndex.Load(), n.live.applied.Load())
+	return n.backlog.queued.Load() + int64(max(n.live.committed.Load(), passed)-passed)
+}
+
+// timeFor returns how long the state machine needs for a number of commands.
+func (b *backlog) timeFor(commands int64) time.Duration {
+	return time.Duration(commands * b.cost.Load())
+}
+
+// expectedBacklog returns the backlog behind which a new command may end up. It assumes that
+// each other member has as many uncommitted commands as this one.
+func (n *Node) expectedBacklog() time.Duration {
+	members := int64(max(1, len(n.live.view.Load().Membership.Members)))
+	return n.backlog.timeFor(n.unapplied() + members*n.backlog.uncommitted.Load())
+}
+
+// admit waits until a command may be proposed, and counts it as uncommitted.
+func (n *Node) admit(ctx context.Context) error {
+	b := &n.backlog
+	if b.waiting.Load() == 0 && n.expectedBacklog() < shortBacklog {
+		b.uncommitted.Add(1)
+		return nil
+	}
+	c := &caller{admitted: make(chan struct{})}
+	c.deadline, _ = ctx.Deadline()
+	if queued, err := n.enqueue(c); !queued {
+		return err
+	}
+	var recheck <-chan time.Time
+	if !c.deadline.IsZero() {
+		ticker := time.NewTicker(min(recheckInterval, max(c.patience()/4, time.Millisecond)))
+		defer ticker.Stop()
+		recheck = ticker.C
+	}
+	for {
+		var check func(*caller) error
+		select {
+		case <-c.admitted:
+			return nil
+		case <-recheck:
+			check = n.checkTurn
+		case <-ctx.Done():
+			check = func(*caller) error { return n.notProposed(ctx) }
+		case <-n.ctx.Done():
+			check = func(*caller) error { return n.stoppedErr() }
+		}
+		if err := b.removeIf(c, check); err != nil {
+			return err
+		}
+	}
+}
+
+// enqueue adds c to the queue, unless it can be admitted or refused at once.
+func (n *Node) enqueue(c *caller) (queued bool, err error) {
+	b := &n.backlog
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if last := b.callers.Back(); last != nil {
+		c.number = last.Value.(*caller).number + 1
+	}
+	c.place = b.callers.PushBack(c)
+	b.waiting.Add(1)
+	n.admitWaitingLocked()
+	if c.place != nil && time.Since(b.refusedAt) < maxBacklog {
+		if err = n.checkTurn(c); err != nil {
+			b.remove(c)
+		}
+	}
+	return c.place != nil, err
+}
+
+// removeIf removes c from the queue if check returns an error, and returns that error. It returns
+// nil if c has been admitted.
+func (b *backlog) removeIf(c *caller, check func(*caller) error) (err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c.place != nil {
+		if err = check(c); err != nil {
+			b.remove(c)
+		}
+	}
+	return err
+}
+
+func (b *backlog) remove(c *caller) {
+	b.callers.Remove(c.place)
+	b.waiting.Add(-1)
+	c.place = nil
+}
+
+// checkTurn returns ErrOverloaded if the state machine would get to the command of c too late.
+// The caller must hold backlog.mu.
+func (n *Node) checkTurn(c *caller) error {
+	b := &n.backlog
+	unapplied := n.unapplied()
+	if !b.measured || unapplied == 0 {
+		return nil // c waits for something else, such as a quorum
+	}
+	ahead := min(c.number-b.callers.Front().Value.(*caller).number, b.waiting.Load()-1)
+	commands := unapplied + b.uncommitted.Load() + ahead
+	if wait := b.timeFor(commands); wait > c.patience() {
+		b.refusedAt = time.Now()
+		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
+			ErrOverloaded, wait.Round(time.Millisecond), commands)
+	}
+	return nil
+}
+
+// admitWaiting admits as many waiting callers as the backlog allows. It is called when the
+// backlog has shrunk, and at each tick.
+func (n *Node) admitWaiting() {
+	if b := &n.backlog; b.waiting.Load() > 0 {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		n.admitWaitingLocked()
+	}
+}
+
+func (n *Node) admitWaitingLocked() {
+	b := &n.backlog
+	for b.callers.Len() > 0 {
+		c := b.callers.Front().Value.(*caller)
+		if n.expectedBacklog() > max(shortBacklog, min(maxBacklog, c.patience())) {
+			return
+		}
+		b.uncommitted.Add(1)
+		b.remove(c)
+		close(c.admitted)
+	}
+}
+
+// countCommitted moves the commands of committed entries into the count of queued ones. It is
+// called on the event loop, before the applier gets the entries.
+func (n *Node) countCommitted(entries []*raftpb.Entry) {
+	b, w := &n.backlog, &n.waiters
+	var all, own int64
+	w.mu.Lock()
+	for _, e := range entries {
+		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
+			continue
+		}
+		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, _ []byte) { // the applier reports a corrupt entry
+			all++
+			if id.Origin == n.cfg.Self.NodeID {
+				if p := w.getLocked(id.Seq); p != nil && p.uncommitted.Swap(false) {
+					own++
+				}
+			}
+		})
+	}
+	w.mu.Unlock()
+	b.queued.Add(all)
+	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())
+	b.uncommitted.Add(-own)
+	n.admitWaiting()
+}
+
+// measure records that the state machine has applied a batch of commands. The estimate is the
+// lower of the last two results, so that a single slow command causes no refusals.
+func (b *backlog) measure(commands int, took time.Duration) {
+	cost := took / time.Duration(commands)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.measured {
+		b.lastCost, b.measured = cost, true
+	}
+	b.cost.Store(int64(min(cost, b.lastCost)))
+	b.lastCost = cost
+}
+
+// batchLimit returns the number of commands after which a batch ends. A caller gets its result only
+// at the end of a batch, and a closing node waits for it.
+func (b *backlog) batchLimit() int {
+	const fewest = 16 // part of the time of a batch may not depend on its size
+	return int(min(max(fewest, int64(maxBacklog/2)/max(1, b.cost.Load())), math.MaxInt32))
+}
+
+// slowApply describes the backlog if it is long or callers were refused lately, and returns nil
+// otherwise.
+func (n *Node) slowApply() *diagnose.Backlog {
+	b := &n.backlog
+	commands := n.unapplied() + b.waiting.Load()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	long := n.unapplied() > 0 && b.timeFor(commands) > maxBacklog
+	if !b.measured || !long && time.Since(b.refusedAt) >= overloadReport {
+		return nil
+	}
+	return &diagnose.Backlog{Commands: int(commands), Cost: b.timeFor(1)}
+}

@@ -1,0 +1,139 @@
+package scenario_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/mustertest"
+	"github.com/musterhq/muster/statemachine"
+)
+
+const slowApply = 20 * time.Millisecond
+
+func slowCluster(t *testing.T, all counters) *mustertest.Cluster {
+	t.Helper()
+	return startCluster(t, all.options(0, func(_ string, c *counter) statemachine.Memory {
+		c.applyTime = slowApply
+		return c
+	}))
+}
+
+// tally counts the results of proposals.
+type tally struct{ applied, refused, other atomic.Int64 }
+
+func (o *tally) propose(ctx context.Context, m *mustertest.Member, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	switch _, err := m.Propose(ctx, []byte("x")); {
+	case err == nil:
+		o.applied.Add(1)
+	case errors.Is(err, muster.ErrOverloaded):
+		o.refused.Add(1)
+	default:
+		o.other.Add(1)
+	}
+}
+
+func TestSlowMachineRefusesEarly(t *testing.T) {
+	const length = 10 * time.Second
+	for name, load := range map[string]struct {
+		members, burst int
+		pause, timeout time.Duration
+	}{
+		"four times the capacity":   {1, 1, 5 * time.Millisecond, 2 * time.Second},
+		"on all members":            {3, 1, 5 * time.Millisecond, 2 * time.Second},
+		"twenty times the capacity": {3, 10, 10 * time.Millisecond, 2 * time.Second},
+		"short deadlines":           {3, 1, 5 * time.Millisecond, 300 * time.Millisecond},
+		"bursts":                    {3, 600, time.Second, 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				ctx, all := t.Context(), counters{}
+				c := slowCluster(t, all)
+				var o tally
+				var callers sync.WaitGroup
+				for i, began := 0, time.Now(); time.Since(began) < length; time.Sleep(load.pause) {
+					for range load.burst {
+						m := c.Member(c.Founders()[i%load.members])
+						callers.Go(func() { o.propose(ctx, m, load.timeout) })
+						i++
+					}
+				}
+				if !why(c.Member("n1"), event.CodeApplySlow, "state machine", "20ms") {
+					t.Errorf("n1 does not name its state machine\n%s", c.Describe())
+				}
+				if _, err := c.Member("n1").ReadIndex(within(t, 2*time.Second)); err != nil {
+					t.Errorf("read: %v", err)
+				}
+				callers.Wait()
+				capacity := int64(length / slowApply)
+				t.Logf("capacity %d: %d applied, %d refused, %d other", capacity, o.applied.Load(), o.refused.Load(), o.other.Load())
+				if o.applied.Load() < capacity*8/10 || o.other.Load() > capacity/10 {
+					t.Error("too few commands have succeeded, or too many have an unknown outcome")
+				}
+				c.Agree(ctx)
+				if got := all["n1"].n.Load(); got > o.applied.Load()+o.other.Load() {
+					t.Errorf("%d commands were applied, so some of the refused ones", got)
+				}
+				c.Until(ctx, "the reason ends with the load", func() bool { return noneSays(c, event.CodeApplySlow) })
+			})
+		})
+	}
+}
+
+func TestCallersWithTimeWaitForASlowMachine(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := slowCluster(t, counters{})
+		var callers sync.WaitGroup
+		for i := range 400 {
+			ctx := t.Context()
+			if i%2 == 0 {
+				ctx = within(t, time.Minute)
+			}
+			callers.Go(func() {
+				if _, err := c.Member("n1").Propose(ctx, []byte("x")); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(2 * time.Second)
+		if _, err := c.Member("n2").ReadIndex(within(t, 1500*time.Millisecond)); err != nil {
+			t.Errorf("a read waits for commands that are not in the log: %v", err)
+		}
+		callers.Wait()
+	})
+}
+
+// A machine that syncs each batch is slow for single commands, but not overloaded by a burst. Nor is
+// a machine after one slow command.
+func TestFastBatchesAreNotRefused(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, mustertest.Options{Machine: func(string) statemachine.Machine {
+			return &mustertest.Journal{Before: func(_ uint64, entries []statemachine.Entry) error {
+				if time.Sleep(slowApply); len(entries) > 0 && string(entries[0].Command) == "slow" {
+					time.Sleep(3 * time.Second)
+				}
+				return nil
+			}}
+		}})
+		var o tally
+		for _, before := range []string{"quick", "slow"} {
+			propose(t, c.Member("n1"), "quick")
+			propose(t, c.Member("n1"), before)
+			var callers sync.WaitGroup
+			for range 1000 {
+				callers.Go(func() { o.propose(t.Context(), c.Member("n1"), 2*time.Second) })
+			}
+			callers.Wait()
+		}
+		if got := o.applied.Load(); got != 2000 {
+			t.Errorf("%d of 2000 commands have succeeded, and %d were refused", got, o.refused.Load())
+		}
+	})
+}
