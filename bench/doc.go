@@ -5,6 +5,6 @@
 //   - etcd: one or three member processes of etcd and of muster, driven by the
 //     same etcd client.
 //   - scale: one member process of muster with much data.
-//   - lib: three members in one process, muster and hashicorp/raft. Commands are
-//     proposed on the leader.
+//   - lib: three members in one process, of muster, hashicorp/raft and dragonboat.
+//     Commands are proposed on the leader.
 package bench

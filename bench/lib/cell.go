@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"runtime/pprof"
 	"strings"
 	"time"
 
@@ -18,19 +18,23 @@ import (
 // cellSpec describes one measurement of one system. Each measurement runs in its own
 // process, so that the systems share no heap and their CPU time can be told apart.
 type cellSpec struct {
+	options
 	System    string
 	Proposers int
-	Bytes     int // of one command
-	Dir       string
+	PerSecond int // the rate of commands in the suite snapshots; 0 in the suite throughput
 	WarmUp    time.Duration
 	Duration  time.Duration
+	Profile   string // the file for a CPU profile; empty: none
 }
 
-// startTimeout is how long a cluster may take to elect a leader.
-const startTimeout = 20 * time.Second
-
-// proposeTimeout bounds one proposal.
-const proposeTimeout = 5 * time.Second
+const (
+	// startTimeout is how long a cluster may take to build its states and to elect a leader.
+	startTimeout = time.Minute
+	// proposeTimeout bounds one proposal.
+	proposeTimeout = 30 * time.Second
+	// snapshotTimeout is how long the snapshots may take after the last one was due.
+	snapshotTimeout = 2 * time.Minute
+)
 
 // spawn runs the measurement in a child process and returns the result. It removes the
 // child's files afterwards.
@@ -49,7 +53,11 @@ func (s cellSpec) spawn(ctx context.Context) (measure.Window, error) {
 	if err != nil {
 		return measure.Window{}, fmt.Errorf("find own program: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, startTimeout+s.WarmUp+s.Duration+2*proposeTimeout)
+	limit := startTimeout + s.WarmUp + s.Duration + proposeTimeout
+	if s.PerSecond > 0 {
+		limit += snapshotTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var out, errs bytes.Buffer
 	child := exec.CommandContext(ctx, exe, "-cell", string(spec))
@@ -64,41 +72,43 @@ func (s cellSpec) spawn(ctx context.Context) (measure.Window, error) {
 	return w, nil
 }
 
-// run performs the measurement in the child process, and prints the result as JSON.
-func (s cellSpec) run(ctx context.Context) error {
-	start, err := startOf(s.System)
+// run performs the measurement in this process.
+func (s cellSpec) run(ctx context.Context) (_ measure.Window, err error) {
+	system, err := systemNamed(s.System)
 	if err != nil {
-		return err
+		return measure.Window{}, err
 	}
 	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
-	c, err := start(startCtx, filepath.Clean(s.Dir))
+	c, err := system.start(startCtx, s.options)
 	cancel()
 	if err != nil {
-		return fmt.Errorf("start %s: %w", s.System, err)
+		return measure.Window{}, fmt.Errorf("start %s: %w", s.System, err)
 	}
-	command := randomBytes(s.Bytes)
-	w, err := measure.Run(ctx, measure.Plan{
-		Workers: s.Proposers, WarmUp: s.WarmUp, Duration: s.Duration, Timeout: proposeTimeout,
-	}, func(ctx context.Context, _, _ int) error { return c.Propose(ctx, command) }, measure.Self)
+	defer func() { err = errors.Join(err, c.Close()) }()
+	if s.Profile != "" {
+		f, err := os.Create(s.Profile)
+		if err != nil {
+			return measure.Window{}, err
+		}
+		defer f.Close()
+		if err := pprof.StartCPUProfile(f); err != nil {
+			return measure.Window{}, err
+		}
+		defer pprof.StopCPUProfile()
+	}
+	load := s.measureThroughput
+	if s.PerSecond > 0 {
+		load = s.measureSnapshots
+	}
+	command := randomBytes(s.CommandBytes)
+	w, err := load(ctx, c, func(ctx context.Context, _, _ int) error { return c.Propose(ctx, command) })
 	if err != nil {
-		return err
+		return measure.Window{}, err
 	}
 	if applied := c.Applied(); applied < uint64(w.Ops) {
-		return fmt.Errorf("%s acknowledged %d commands and applied %d", s.System, w.Ops, applied)
+		return measure.Window{}, fmt.Errorf("%s acknowledged %d commands and applied %d", s.System, w.Ops, applied)
 	}
-	if err := c.Close(); err != nil {
-		return fmt.Errorf("close %s: %w", s.System, err)
-	}
-	return json.NewEncoder(os.Stdout).Encode(w)
-}
-
-// randomBytes returns n bytes that can't be compressed.
-func randomBytes(n int) []byte {
-	b := make([]byte, n)
-	for i := range b {
-		b[i] = byte(rand.Uint32())
-	}
-	return b
+	return w, nil
 }
 
 func firstLines(s string, n int) string {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -27,14 +27,14 @@ type hashicorpSettings struct {
 }
 
 // startHashicorpDefault starts a cluster with raft.DefaultConfig.
-func startHashicorpDefault(ctx context.Context, dir string) (cluster, error) {
-	return startHashicorp(ctx, dir, hashicorpSettings{maxAppendEntries: raft.DefaultConfig().MaxAppendEntries})
+func startHashicorpDefault(ctx context.Context, opt options) (cluster, error) {
+	return startHashicorp(ctx, opt, hashicorpSettings{maxAppendEntries: raft.DefaultConfig().MaxAppendEntries})
 }
 
 // startHashicorpTuned starts a cluster with the largest batches that the library allows,
 // and with a log cache as in Consul and Nomad.
-func startHashicorpTuned(ctx context.Context, dir string) (cluster, error) {
-	return startHashicorp(ctx, dir, hashicorpSettings{
+func startHashicorpTuned(ctx context.Context, opt options) (cluster, error) {
+	return startHashicorp(ctx, opt, hashicorpSettings{
 		maxAppendEntries: 1024, // the most that ValidateConfig accepts
 		batchApply:       true,
 		logCache:         4096,
@@ -42,15 +42,15 @@ func startHashicorpTuned(ctx context.Context, dir string) (cluster, error) {
 }
 
 type hashicorpCluster struct {
+	states
 	nodes   []*raft.Raft
-	leader  *raft.Raft
-	fsm     *hashicorpFSM // the leader's
-	closers []io.Closer   // logs and transports, which Shutdown does not close
+	leader  atomic.Pointer[raft.Raft]
+	closers []io.Closer // logs and transports, which Shutdown does not close
 	ports   loopback.Ports
 }
 
-func startHashicorp(ctx context.Context, dir string, set hashicorpSettings) (_ cluster, err error) {
-	c := &hashicorpCluster{}
+func startHashicorp(ctx context.Context, opt options, set hashicorpSettings) (_ cluster, err error) {
+	c := &hashicorpCluster{states: newStates(opt.StateBytes)}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
@@ -62,24 +62,21 @@ func startHashicorp(ctx context.Context, dir string, set hashicorpSettings) (_ c
 	}
 	servers := make([]raft.Server, members)
 	for i, a := range addrs {
-		servers[i] = raft.Server{ID: raft.ServerID(fmt.Sprintf("n%d", i+1)), Address: raft.ServerAddress(a)}
+		servers[i] = raft.Server{ID: raft.ServerID(memberName(i)), Address: raft.ServerAddress(a)}
 	}
-	fsms := make([]*hashicorpFSM, members)
 	for i, s := range servers {
-		fsms[i] = &hashicorpFSM{}
-		if err := c.startNode(filepath.Join(dir, string(s.ID)), s, servers, fsms[i], set); err != nil {
+		if err := c.startNode(i, servers, opt, set); err != nil {
 			return nil, fmt.Errorf("start %s: %w", s.ID, err)
 		}
 	}
-	i, err := c.waitForLeader(ctx)
-	if err != nil {
+	if err := c.findLeader(ctx); err != nil {
 		return nil, err
 	}
-	c.leader, c.fsm = c.nodes[i], fsms[i]
 	return c, nil
 }
 
-func (c *hashicorpCluster) startNode(dir string, self raft.Server, all []raft.Server, fsm *hashicorpFSM, set hashicorpSettings) error {
+func (c *hashicorpCluster) startNode(i int, all []raft.Server, opt options, set hashicorpSettings) error {
+	self, dir := all[i], opt.memberDir(i)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -107,18 +104,27 @@ func (c *hashicorpCluster) startNode(dir string, self raft.Server, all []raft.Se
 	cfg.NoLegacyTelemetry = true
 	cfg.MaxAppendEntries = set.maxAppendEntries
 	cfg.BatchApplyCh = set.batchApply
-	cfg.SnapshotThreshold = 1 << 62 // none during the run, on either side
+	cfg.TrailingLogs = uint64(opt.SnapshotEvery)
+	cfg.SnapshotThreshold = uint64(opt.SnapshotEvery)
+	cfg.SnapshotInterval = 67 * time.Millisecond // one to two times this, so 100 ms on average, as in muster
+	if opt.RequestSnapshots {
+		cfg.SnapshotThreshold = math.MaxUint64
+	}
 	var logs raft.LogStore = store
 	if set.logCache > 0 {
 		if logs, err = raft.NewLogCache(set.logCache, store); err != nil {
 			return err
 		}
 	}
+	fsm := hashicorpFSM{c.states[i]}
 	var machine raft.FSM = fsm
 	if set.batchApply {
 		machine = hashicorpBatchFSM{fsm}
 	}
-	snaps := raft.NewDiscardSnapshotStore()
+	snaps, err := raft.NewFileSnapshotStoreWithLogger(dir, 1, logger)
+	if err != nil {
+		return fmt.Errorf("open snapshots: %w", err)
+	}
 	if err := raft.BootstrapCluster(cfg, logs, store, snaps, transport, raft.Configuration{Servers: all}); err != nil {
 		return fmt.Errorf("bootstrap: %w", err)
 	}
@@ -130,21 +136,15 @@ func (c *hashicorpCluster) startNode(dir string, self raft.Server, all []raft.Se
 	return nil
 }
 
-// waitForLeader waits until a leader has committed a barrier, and returns the leader's
-// index in c.nodes.
-func (c *hashicorpCluster) waitForLeader(ctx context.Context) (int, error) {
-	for {
-		for i, n := range c.nodes {
-			if n.State() == raft.Leader && n.Barrier(5*time.Second).Error() == nil {
-				return i, nil
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return 0, fmt.Errorf("wait for a leader: %w", ctx.Err())
-		case <-time.After(10 * time.Millisecond):
-		}
+// findLeader waits until a leader has committed a barrier, and stores it in c.leader.
+func (c *hashicorpCluster) findLeader(ctx context.Context) error {
+	i, err := waitForLeader(ctx, func(i int) bool {
+		return c.nodes[i].State() == raft.Leader && c.nodes[i].Barrier(5*time.Second).Error() == nil
+	})
+	if err == nil {
+		c.leader.Store(c.nodes[i])
 	}
+	return err
 }
 
 // Propose implements cluster. hashicorp/raft takes no context, and its timeout covers
@@ -155,11 +155,21 @@ func (c *hashicorpCluster) Propose(ctx context.Context, command []byte) error {
 	if at, ok := ctx.Deadline(); ok {
 		timeout = time.Until(at)
 	}
-	return c.leader.Apply(command, timeout).Error()
+	err := c.leader.Load().Apply(command, timeout).Error()
+	if errors.Is(err, raft.ErrNotLeader) {
+		// The other libraries forward commands to a new leader.
+		return errors.Join(err, c.findLeader(ctx))
+	}
+	return err
 }
 
-// Applied implements cluster.
-func (c *hashicorpCluster) Applied() uint64 { return c.fsm.applied.Load() }
+// RequestSnapshot implements snapshotRequester.
+func (c *hashicorpCluster) RequestSnapshot(_ context.Context, member int) error {
+	return c.nodes[member].Snapshot().Error()
+}
+
+// SnapshotFiles implements cluster. The name of an unfinished snapshot ends in ".tmp".
+func (c *hashicorpCluster) SnapshotFiles() string { return "snapshots/*[0-9]/state.bin" }
 
 // Close implements cluster.
 func (c *hashicorpCluster) Close() error {
@@ -174,25 +184,31 @@ func (c *hashicorpCluster) Close() error {
 	return errors.Join(errs...)
 }
 
-// hashicorpFSM counts commands and their bytes.
-type hashicorpFSM struct{ applied, bytes atomic.Uint64 }
+// hashicorpFSM is a state as a raft.FSM.
+type hashicorpFSM struct{ state *state }
 
 // Apply implements raft.FSM.
-func (f *hashicorpFSM) Apply(l *raft.Log) any {
-	f.bytes.Add(uint64(len(l.Data)))
-	return f.applied.Add(1)
+func (f hashicorpFSM) Apply(l *raft.Log) any { return f.state.apply(l.Data) }
+
+// Snapshot implements raft.FSM.
+func (f hashicorpFSM) Snapshot() (raft.FSMSnapshot, error) {
+	return hashicorpSnapshot{f.state.capture()}, nil
 }
 
-// Snapshot implements raft.FSM. It always fails, because the benchmark takes no snapshots.
-func (f *hashicorpFSM) Snapshot() (raft.FSMSnapshot, error) {
-	return nil, errors.New("no snapshots here")
-}
+// Restore implements raft.FSM.
+func (f hashicorpFSM) Restore(r io.ReadCloser) error { return f.state.load(r) }
 
-// Restore implements raft.FSM. It always fails, because the benchmark takes no snapshots.
-func (f *hashicorpFSM) Restore(io.ReadCloser) error { return errors.New("no snapshots here") }
+// hashicorpSnapshot is a captured state as a raft.FSMSnapshot.
+type hashicorpSnapshot struct{ state *state }
+
+// Persist implements raft.FSMSnapshot. The library closes or cancels the sink.
+func (s hashicorpSnapshot) Persist(sink raft.SnapshotSink) error { return s.state.Save(sink) }
+
+// Release implements raft.FSMSnapshot.
+func (hashicorpSnapshot) Release() {}
 
 // hashicorpBatchFSM is a hashicorpFSM that applies entries in batches.
-type hashicorpBatchFSM struct{ *hashicorpFSM }
+type hashicorpBatchFSM struct{ hashicorpFSM }
 
 // ApplyBatch implements raft.BatchingFSM.
 func (f hashicorpBatchFSM) ApplyBatch(logs []*raft.Log) []any {

@@ -1,6 +1,7 @@
-// Lib compares the muster library with hashicorp/raft: three members in one
-// process over TCP on loopback, every write synced, a state machine that only
-// counts, and closed-loop proposers at the leader.
+// Lib compares the muster library with hashicorp/raft and dragonboat: three members in one
+// process over TCP on loopback, every write synced, the same state machine, and proposers at
+// the leader. The suite throughput measures the highest rate of commands. The suite snapshots
+// measures the latency of writes while the members take snapshots of a large state.
 //
 // See ../README.md for how to read what it prints.
 package main
@@ -11,8 +12,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/signal"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -24,43 +28,75 @@ import (
 func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	if err := run(ctx, os.Args[1:]); err != nil && !errors.Is(err, flag.ErrHelp) {
+	if err := run(ctx, os.Args[1:], os.Stdout); err != nil && !errors.Is(err, flag.ErrHelp) {
 		fmt.Fprintln(os.Stderr, "bench-lib:", err)
 		os.Exit(1)
 	}
 }
 
 type settings struct {
-	systems          []string
+	suites        []string
+	systems       []string // nil: those of the suite
+	rounds, bytes int
+	limit         time.Duration
+	dataDir       string
+	profileDir    string
+	json          bool
+	cell          string
+
+	// The suite throughput.
 	proposers        []int
-	rounds, bytes    int
+	snapshotEvery    int
 	warmUp, duration time.Duration
-	limit            time.Duration
-	dataDir          string
-	json             bool
-	cell             string
+
+	// The suite snapshots.
+	stateMiB, rate  int
+	snapshotsWithin time.Duration
 }
+
+// suites holds the suites by name.
+var suites = map[string]func(settings) suite{"throughput": settings.throughputSuite, "snapshots": settings.snapshotsSuite}
 
 func parse(args []string) (settings, error) {
 	var s settings
-	var systems, proposers string
+	var only, systems, proposers string
 	f := flag.NewFlagSet("bench-lib", flag.ContinueOnError)
-	f.StringVar(&systems, "systems", "hashicorp,hashicorp-tuned,muster", "`systems` to measure, in the order of the table")
-	f.StringVar(&proposers, "clients", "1,64,1024", "`numbers` of concurrent proposers")
+	f.StringVar(&only, "only", "throughput,snapshots", "`suites` to run, separated by commas")
+	f.StringVar(&systems, "systems", "", "`systems` to measure, in the order of the table (default: depends on the suite)")
 	f.IntVar(&s.rounds, "rounds", 3, "how often to repeat each measurement; the table shows medians")
 	f.IntVar(&s.bytes, "bytes", 128, "size of a command")
-	f.DurationVar(&s.warmUp, "warmup", time.Second, "duration of the warm-up before each measurement")
-	f.DurationVar(&s.duration, "duration", 3*time.Second, "duration of one measurement")
-	f.DurationVar(&s.limit, "timeout", 10*time.Minute, "time limit for the whole run")
+	f.StringVar(&proposers, "clients", "1,64,1024", "throughput: `numbers` of concurrent proposers")
+	f.IntVar(&s.snapshotEvery, "snapshot-every", 50000, "throughput: number of commands between two snapshots")
+	f.DurationVar(&s.warmUp, "warmup", 500*time.Millisecond, "throughput: duration of the warm-up before each measurement")
+	f.DurationVar(&s.duration, "duration", 2500*time.Millisecond, "throughput: duration of one measurement")
+	f.IntVar(&s.stateMiB, "state-mib", 1024, "snapshots: size of each member's state in MiB")
+	f.IntVar(&s.rate, "rate", 2000, "snapshots: commands per second")
+	f.DurationVar(&s.snapshotsWithin, "snapshots-within", 9*time.Second, "snapshots: time within which each member begins a snapshot")
+	f.DurationVar(&s.limit, "timeout", 20*time.Minute, "time limit for the whole run")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
+	f.StringVar(&s.profileDir, "profile", "", "`directory` for a CPU profile of each measurement")
 	f.BoolVar(&s.json, "json", false, "print every sample as JSON instead of the table")
 	f.StringVar(&s.cell, "cell", "", "internal: run one cell in this process")
 	if err := f.Parse(args); err != nil {
 		return s, err
 	}
-	s.systems = strings.Split(systems, ",")
+	if f.NArg() > 0 {
+		return s, fmt.Errorf("unexpected argument %q", f.Arg(0))
+	}
+	if min(s.rounds, s.bytes, s.snapshotEvery, s.stateMiB, s.rate) < 1 || min(s.duration, s.snapshotsWithin) <= 0 {
+		return s, errors.New("-rounds, -bytes, -snapshot-every, -duration, -state-mib, -rate and -snapshots-within must be positive")
+	}
+	s.suites = strings.Split(only, ",")
+	for _, name := range s.suites {
+		if suites[name] == nil {
+			return s, fmt.Errorf("unknown suite %q: choose from throughput, snapshots", name)
+		}
+	}
+	if systems != "" {
+		s.systems = strings.Split(systems, ",")
+	}
 	for _, name := range s.systems {
-		if _, err := startOf(name); err != nil {
+		if _, err := systemNamed(name); err != nil {
 			return s, err
 		}
 	}
@@ -74,66 +110,107 @@ func parse(args []string) (settings, error) {
 	return s, nil
 }
 
-func run(ctx context.Context, args []string) error {
+func run(ctx context.Context, args []string, out io.Writer) error {
 	s, err := parse(args)
 	if err != nil {
 		return err
 	}
 	if s.cell != "" {
-		var spec cellSpec
-		if err := json.Unmarshal([]byte(s.cell), &spec); err != nil {
-			return fmt.Errorf("-cell: %w", err)
+		return runCell(ctx, s.cell, out)
+	}
+	if s.profileDir != "" {
+		if err := os.MkdirAll(s.profileDir, 0o755); err != nil {
+			return err
 		}
-		return spec.run(ctx)
 	}
 	dir, err := os.MkdirTemp(s.dataDir, "bench-lib-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	about, err := measure.Describe(dir, fmt.Sprintf("3 members in one process on loopback, %d-byte commands, medians of %d rounds of %v after %v of warm-up",
-		s.bytes, s.rounds, s.duration, s.warmUp))
+	about, err := measure.Describe(dir,
+		fmt.Sprintf("3 members in one process on loopback, %d-byte commands, medians of %d rounds", s.bytes, s.rounds))
 	if err != nil {
 		return err
 	}
-	report := &measure.Report{About: about, Unit: "commands", Systems: s.systems, Subject: "muster"}
+	if !s.json {
+		fmt.Fprintf(out, "%s\n\n", about)
+	}
 	ctx, cancel := context.WithTimeout(ctx, s.limit)
 	defer cancel()
-	cells := s.rounds * len(s.proposers) * len(s.systems)
-	fmt.Fprintf(os.Stderr, "%d cells, about %v; ends after %v at the latest\n", cells,
-		(time.Duration(cells) * (s.warmUp + s.duration + 2*time.Second)).Round(time.Second), s.limit)
-	s.measure(ctx, dir, report)
-	if s.json {
-		return report.WriteJSON(os.Stdout)
+	var reports []*measure.Report
+	failed := 0
+	for _, name := range s.suites {
+		suite := suites[name](s)
+		report := s.measure(ctx, name, suite, dir)
+		report.About = about
+		reports, failed = append(reports, report), failed+len(report.Failed)
+		if !s.json {
+			if err := suite.write(report, out); err != nil {
+				return err
+			}
+		}
 	}
-	return report.WriteTable(os.Stdout)
+	if s.json {
+		e := json.NewEncoder(out)
+		e.SetIndent("", "  ")
+		if err := e.Encode(reports); err != nil {
+			return err
+		}
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d measurements failed", failed)
+	}
+	return nil
 }
 
-// measure measures every system in every round and adds the samples to report. Every other
-// round reverses the order of the systems, so that a gradual change in the machine's speed
-// favours no system.
-func (s settings) measure(ctx context.Context, dir string, report *measure.Report) {
-	for round := range s.rounds {
-		for _, n := range s.proposers {
-			for i := range s.systems {
-				if round%2 == 1 {
-					i = len(s.systems) - 1 - i
-				}
-				name := s.systems[i]
-				what := fmt.Sprintf("round %d, %s, %d proposers", round+1, name, n)
+// runCell performs the measurement that the parent process has described in JSON, and prints the
+// result as JSON.
+func runCell(ctx context.Context, spec string, out io.Writer) error {
+	var cell cellSpec
+	if err := json.Unmarshal([]byte(spec), &cell); err != nil {
+		return fmt.Errorf("-cell: %w", err)
+	}
+	w, err := cell.run(ctx)
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(out).Encode(w)
+}
+
+// measure measures every system in every round. Every other round reverses the order of the
+// systems, so that a gradual change in the machine's speed favours no system.
+func (s settings) measure(ctx context.Context, name string, suite suite, dir string) *measure.Report {
+	report := &measure.Report{Title: suite.title, Unit: "commands", Systems: suite.systems, Subject: "muster"}
+	if s.systems != nil {
+		report.Systems = s.systems
+	}
+	report.Peers = slices.DeleteFunc(slices.Clone(report.Systems), func(name string) bool { return !systems[name].peer })
+	order := slices.Clone(report.Systems)
+	for round := 1; round <= s.rounds; round++ {
+		for _, cell := range suite.cells {
+			for _, system := range order {
+				what := fmt.Sprintf("%s, round %d, %s, %d proposers", name, round, system, cell.Proposers)
 				if ctx.Err() != nil {
 					report.Failed = append(report.Failed, what+": not run, out of time")
 					continue
 				}
-				w, err := cellSpec{System: name, Proposers: n, Bytes: s.bytes, Dir: dir, WarmUp: s.warmUp, Duration: s.duration}.spawn(ctx)
+				cell.System, cell.Dir = system, dir
+				if s.profileDir != "" {
+					cell.Profile = filepath.Join(s.profileDir, fmt.Sprintf("%s-%s-%d-round-%d.pprof", system, name, cell.Proposers, round))
+				}
+				w, err := cell.spawn(ctx)
 				if err != nil {
 					fmt.Fprintf(os.Stderr, "%s: %v\n", what, err)
 					report.Failed = append(report.Failed, fmt.Sprintf("%s: %v", what, err))
 					continue
 				}
-				fmt.Fprintf(os.Stderr, "%s: %.0f/s\n", what, w.PerSecond)
-				report.Samples = append(report.Samples, measure.Sample{System: name, Clients: n, Target: "leader", Round: round + 1, Window: w})
+				fmt.Fprintf(os.Stderr, "%s: %.0f/s for %.1f s, worst %.0f ms, snapshots %v\n", what, w.PerSecond, w.Seconds, w.Max, w.Snapshots)
+				report.Samples = append(report.Samples,
+					measure.Sample{System: system, Clients: cell.Proposers, Target: "leader", Round: round, Window: w})
 			}
 		}
+		slices.Reverse(order)
 	}
+	return report
 }

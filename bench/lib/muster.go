@@ -2,30 +2,42 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
-	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/statemachine"
 )
 
-type musterCluster struct {
-	nodes   []*muster.Node
-	leader  *muster.Node
-	machine *musterMachine // the leader's
-	ports   loopback.Ports
+// startMusterCapturing starts a cluster that writes its snapshots while it applies commands.
+func startMusterCapturing(ctx context.Context, opt options) (cluster, error) {
+	return startMuster(ctx, opt, func(cfg muster.Config, _ int, s *state) (*muster.Node, error) {
+		return muster.Start(ctx, cfg, statemachine.InMemory(musterCapturer{musterMemory{s}}))
+	})
 }
 
-// startMuster starts a cluster with the default settings, except that it takes no
-// snapshots.
-func startMuster(ctx context.Context, dir string) (_ cluster, err error) {
-	c := &musterCluster{}
+// startMusterNoCapture starts a cluster whose members apply nothing while they write a snapshot.
+func startMusterNoCapture(ctx context.Context, opt options) (cluster, error) {
+	return startMuster(ctx, opt, func(cfg muster.Config, _ int, s *state) (*muster.Node, error) {
+		return muster.Start(ctx, cfg, statemachine.InMemory(musterMemory{s}))
+	})
+}
+
+type musterCluster struct {
+	states
+	nodes  []*muster.Node
+	leader int // index in nodes
+	ports  loopback.Ports
+}
+
+// startMember starts member i of a muster cluster.
+type startMember func(cfg muster.Config, i int, s *state) (*muster.Node, error)
+
+// startMuster starts a cluster with the default settings, except for the interval of snapshots.
+func startMuster(ctx context.Context, opt options, start startMember) (_ *musterCluster, err error) {
+	c := &musterCluster{states: newStates(opt.StateBytes)}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Close())
@@ -35,16 +47,16 @@ func startMuster(ctx context.Context, dir string) (_ cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	machines := make([]*musterMachine, members)
 	for i, a := range addrs {
-		name := fmt.Sprintf("n%d", i+1)
-		machines[i] = &musterMachine{}
-		n, err := muster.Start(ctx, muster.Config{
-			Name: name, DataDir: filepath.Join(dir, name), PeerListen: a, Seeds: addrs,
-			SnapshotLogBytes: 1 << 62,
-		}, statemachine.InMemory(machines[i]))
+		n, err := start(muster.Config{
+			Name:             memberName(i),
+			DataDir:          opt.memberDir(i),
+			PeerListen:       a,
+			Seeds:            addrs,
+			SnapshotLogBytes: int64(opt.SnapshotEvery) * int64(opt.CommandBytes),
+		}, i, c.states[i])
 		if err != nil {
-			return nil, fmt.Errorf("start %s: %w", name, err)
+			return nil, fmt.Errorf("start %s: %w", memberName(i), err)
 		}
 		c.nodes = append(c.nodes, n)
 	}
@@ -53,37 +65,21 @@ func startMuster(ctx context.Context, dir string) (_ cluster, err error) {
 			return nil, err
 		}
 	}
-	i, err := c.waitForLeader(ctx)
-	if err != nil {
-		return nil, err
-	}
-	c.leader, c.machine = c.nodes[i], machines[i]
-	return c, nil
-}
-
-func (c *musterCluster) waitForLeader(ctx context.Context) (int, error) {
-	for {
-		for i, n := range c.nodes {
-			if s := n.Status(); s.Leader != 0 && s.Leader == s.Self.ID {
-				return i, nil
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return 0, fmt.Errorf("wait for a leader: %w", ctx.Err())
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
+	c.leader, err = waitForLeader(ctx, func(i int) bool {
+		s := c.nodes[i].Status()
+		return s.Leader != 0 && s.Leader == s.Self.ID
+	})
+	return c, err
 }
 
 // Propose implements cluster.
 func (c *musterCluster) Propose(ctx context.Context, command []byte) error {
-	_, err := c.leader.Propose(ctx, command)
+	_, err := c.nodes[c.leader].Propose(ctx, command)
 	return err
 }
 
-// Applied implements cluster.
-func (c *musterCluster) Applied() uint64 { return c.machine.applied.Load() }
+// SnapshotFiles implements cluster.
+func (c *musterCluster) SnapshotFiles() string { return "snapshot/image-*/data/memory" }
 
 // Close implements cluster.
 func (c *musterCluster) Close() error {
@@ -95,27 +91,20 @@ func (c *musterCluster) Close() error {
 	return errors.Join(errs...)
 }
 
-// musterMachine counts commands and their bytes.
-type musterMachine struct{ applied, bytes atomic.Uint64 }
+// musterMemory is a state as a statemachine.Memory.
+type musterMemory struct{ state *state }
 
 // Apply implements statemachine.Memory.
-func (m *musterMachine) Apply(command []byte) statemachine.Result {
-	m.bytes.Add(uint64(len(command)))
-	return m.applied.Add(1)
-}
+func (m musterMemory) Apply(command []byte) statemachine.Result { return m.state.apply(command) }
 
 // Save implements statemachine.Memory.
-func (m *musterMachine) Save(w io.Writer) error {
-	return binary.Write(w, binary.BigEndian, [2]uint64{m.applied.Load(), m.bytes.Load()})
-}
+func (m musterMemory) Save(w io.Writer) error { return m.state.Save(w) }
 
 // Load implements statemachine.Memory.
-func (m *musterMachine) Load(r io.Reader) error {
-	var v [2]uint64
-	if err := binary.Read(r, binary.BigEndian, &v); err != nil {
-		return err
-	}
-	m.applied.Store(v[0])
-	m.bytes.Store(v[1])
-	return nil
-}
+func (m musterMemory) Load(r io.Reader) error { return m.state.load(r) }
+
+// musterCapturer is a musterMemory that can be captured.
+type musterCapturer struct{ musterMemory }
+
+// Capture implements statemachine.MemoryCapturer.
+func (m musterCapturer) Capture() statemachine.Saver { return m.state.capture() }

@@ -4,43 +4,97 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // cluster is three members of one system, all in this process, over TCP on
 // loopback, each with its own directory, syncing every write it acknowledges.
 type cluster interface {
 	// Propose returns nil once the leader has committed the command and its
-	// state machine has applied it. It is called by many goroutines.
+	// state machine has applied it. It is called by many goroutines. ctx must have a deadline.
 	Propose(ctx context.Context, command []byte) error
-	// Applied is how many commands the leader's state machine has applied.
+	// Applied returns the highest number of commands that a member has applied.
 	Applied() uint64
+	// Saved returns how often each member has saved its state.
+	Saved() []int
+	// SnapshotFiles returns a pattern for fs.Glob, relative to the directory of a member.
+	// It matches the file with the state in each snapshot that is complete and synced.
+	SnapshotFiles() string
 	// Close ends all members.
 	Close() error
+}
+
+// snapshotRequester is a cluster whose members take snapshots on request.
+type snapshotRequester interface {
+	// RequestSnapshot returns when the member has taken a snapshot. ctx must have a deadline.
+	RequestSnapshot(ctx context.Context, member int) error
 }
 
 // members is the size of each cluster.
 const members = 3
 
-// start founds a cluster below dir, an empty directory, and returns once it
-// has a leader that takes commands.
-type start func(ctx context.Context, dir string) (cluster, error)
+// options are the settings that all systems share.
+type options struct {
+	Dir           string // an empty directory
+	StateBytes    int64
+	CommandBytes  int
+	SnapshotEvery int // commands between two snapshots of a member, and commands kept in the log after one
+	// RequestSnapshots turns off the automatic snapshots of a snapshotRequester.
+	RequestSnapshots bool
+}
 
-// systems returns the libraries that can be measured, by name.
-func systems() map[string]start {
-	return map[string]start{
-		"hashicorp":       startHashicorpDefault,
-		"hashicorp-tuned": startHashicorpTuned,
-		"muster":          startMuster,
+func (o options) memberDir(i int) string { return filepath.Join(o.Dir, memberName(i)) }
+
+func memberName(i int) string { return fmt.Sprintf("n%d", i+1) }
+
+// system is a library with certain settings.
+type system struct {
+	// start founds a cluster, and returns once it has a leader that takes commands.
+	start func(context.Context, options) (cluster, error)
+	peer  bool // whether it is another library than muster
+}
+
+// systems holds what can be measured, by name.
+var systems = map[string]system{
+	"hashicorp":         {start: startHashicorpDefault, peer: true},
+	"hashicorp-tuned":   {start: startHashicorpTuned, peer: true},
+	"dragonboat-pebble": {start: startDragonboatPebble, peer: true},
+	"dragonboat-tan":    {start: startDragonboatTan, peer: true},
+	"muster":            {start: startMusterCapturing},
+	"muster-no-capture": {start: startMusterNoCapture},
+}
+
+func systemNamed(name string) (system, error) {
+	if s, ok := systems[name]; ok {
+		return s, nil
+	}
+	names := slices.Sorted(maps.Keys(systems))
+	return system{}, fmt.Errorf("unknown system %q: choose from %s", name, strings.Join(names, ", "))
+}
+
+// waitForLeader returns the first member for which leads returns true.
+func waitForLeader(ctx context.Context, leads func(member int) bool) (int, error) {
+	for {
+		for i := range members {
+			if leads(i) {
+				return i, nil
+			}
+		}
+		if err := sleep(ctx, 10*time.Millisecond); err != nil {
+			return 0, fmt.Errorf("wait for a leader: %w", err)
+		}
 	}
 }
 
-func startOf(name string) (start, error) {
-	all := systems()
-	if s, ok := all[name]; ok {
-		return s, nil
+// sleep waits for d, or returns an error when ctx ends.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(d):
+		return nil
 	}
-	names := slices.Sorted(maps.Keys(all))
-	return nil, fmt.Errorf("unknown system %q: choose from %s", name, strings.Join(names, ", "))
 }

@@ -5,7 +5,8 @@
 // resource usage of the servers.
 //
 // A Plan measures a period of a steady load. A Work measures a load from its start until the
-// servers are idle again, and fails at the first error.
+// servers are idle again, and fails at the first error. A Pace measures the latencies at a
+// fixed rate.
 //
 // A window is the measured period after the warm-up. An operation counts if it ends
 // within the window. Failed operations are counted separately, and affect neither rates

@@ -98,7 +98,7 @@ func TestReportPairsRounds(t *testing.T) {
 	r.Samples = append(r.Samples, Sample{System: "peer", Clients: 8, Target: "leader", Round: 4, Note: "leader moved",
 		Window: Window{PerSecond: 1e9, Errors: 7, FirstError: "too slow"}})
 	var b strings.Builder
-	if err := r.WriteTable(&b); err != nil {
+	if err := r.WriteRows(&b); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{

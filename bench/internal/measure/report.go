@@ -2,7 +2,6 @@ package measure
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -28,31 +27,19 @@ type Sample struct {
 type Report struct {
 	About   About    `json:"about"`
 	Title   string   `json:"title,omitempty"`
-	Size    string   `json:"size,omitempty"` // of the store, if the load runs at several sizes
-	Unit    string   `json:"unit"`           // what an operation is, such as "puts"
-	Systems []string `json:"systems"`        // in the order of the table
-	Subject string   `json:"subject"`        // the system that ratios are about
+	Size    string   `json:"size,omitempty"`  // of the store, if the load runs at several sizes
+	Unit    string   `json:"unit"`            // what an operation is, such as "puts"
+	Systems []string `json:"systems"`         // in the order of the table
+	Subject string   `json:"subject"`         // the system that ratios are about
+	Peers   []string `json:"peers,omitempty"` // the systems of other projects, for WriteRates and WriteTails
 	Samples []Sample `json:"samples"`
 	Failed  []string `json:"failed,omitempty"` // cells without a sample, and why
-}
-
-// WriteJSON writes the whole report, including each sample.
-func (r *Report) WriteJSON(w io.Writer) error {
-	e := json.NewEncoder(w)
-	e.SetIndent("", "  ")
-	return e.Encode(r)
 }
 
 // cell identifies a group of lines in the table.
 type cell struct {
 	clients int
 	target  string
-}
-
-// WriteTable writes the description of the run and the table.
-func (r *Report) WriteTable(w io.Writer) error {
-	fmt.Fprintf(w, "%s\n\n", r.About)
-	return r.WriteRows(w)
 }
 
 // WriteRows writes the medians and ratios.
@@ -156,8 +143,13 @@ func (r *Report) of(c cell, system string) []Sample {
 // ratios returns, for each round of c, the metric f of the system r.Subject divided by the
 // same metric of the system peer. It skips rounds that lack either value.
 func (r *Report) ratios(c cell, peer string, f func(Window) float64) []float64 {
+	return r.ratiosOf(c, r.Subject, peer, f)
+}
+
+// ratiosOf is like ratios, for any system.
+func (r *Report) ratiosOf(c cell, system, peer string, f func(Window) float64) []float64 {
 	var qs []float64
-	for _, a := range r.of(c, r.Subject) {
+	for _, a := range r.of(c, system) {
 		for _, b := range r.of(c, peer) {
 			if a.Round == b.Round && f(b.Window) != 0 {
 				qs = append(qs, f(a.Window)/f(b.Window))
@@ -170,6 +162,7 @@ func (r *Report) ratios(c cell, peer string, f func(Window) float64) []float64 {
 func perSecond(w Window) float64 { return w.PerSecond }
 func p50(w Window) float64       { return w.P50 }
 func p99(w Window) float64       { return w.P99 }
+func p999(w Window) float64      { return w.P999 }
 func maximum(w Window) float64   { return w.Max }
 func cpuPerOp(w Window) float64  { return w.CPUPerOp }
 func ownCPU(w Window) float64    { return w.OwnCPU }

@@ -11,12 +11,14 @@ type Window struct {
 	PerSecond  float64 `json:"per_second"`
 	P50        float64 `json:"p50_ms"`
 	P99        float64 `json:"p99_ms"`
+	P999       float64 `json:"p999_ms"`
 	Max        float64 `json:"max_ms"`
 	CPUPerOp   float64 `json:"cpu_us_per_op"`            // of the serving processes, all together
 	OwnCPU     float64 `json:"own_cpu_us_per_op"`        // of the process that made the load
 	RSS        int64   `json:"rss_bytes"`                // of the serving processes, all together, when the window closed
 	PeakRSS    int64   `json:"peak_rss_bytes,omitempty"` // the highest RSS during the window; 0: not measured
 	Allocs     float64 `json:"allocs_per_op,omitempty"`  // heap allocations of the serving processes; 0: not measured
+	Snapshots  []int   `json:"snapshots,omitempty"`      // how many snapshots each member took during the window
 	Seconds    float64 `json:"seconds"`
 	Errors     int     `json:"errors"`
 	FirstError string  `json:"first_error,omitempty"`
@@ -45,6 +47,7 @@ func collect(workers []worker, e edges) Window {
 	w.PerSecond = float64(w.Ops) / w.Seconds
 	w.P50 = millis(quantile(took, 0.50))
 	w.P99 = millis(quantile(took, 0.99))
+	w.P999 = millis(quantile(took, 0.999))
 	w.Max = millis(took[len(took)-1])
 	w.CPUPerOp = float64((e.after.CPU - e.before.CPU).Microseconds()) / float64(w.Ops)
 	w.OwnCPU = float64((e.ownCPUAfter - e.ownCPUBefore).Microseconds()) / float64(w.Ops)

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/musterhq/muster/bench/internal/measure"
+)
+
+// suite is a set of measurements with one table.
+type suite struct {
+	title   string
+	systems []string   // measured unless -systems is set
+	cells   []cellSpec // measured for each system
+	write   func(*measure.Report, io.Writer) error
+}
+
+// throughputSuite measures the highest rate of commands, with a small state and frequent snapshots.
+func (s settings) throughputSuite() suite {
+	opt := options{StateBytes: 1 << 20, CommandBytes: s.bytes, SnapshotEvery: s.snapshotEvery}
+	var cells []cellSpec
+	for _, n := range s.proposers {
+		cells = append(cells, cellSpec{options: opt, Proposers: n, WarmUp: s.warmUp, Duration: s.duration})
+	}
+	return suite{
+		title: fmt.Sprintf("throughput: a state of %d MiB, a snapshot every %d commands, %v after %v of warm-up",
+			opt.StateBytes>>20, s.snapshotEvery, s.duration, s.warmUp),
+		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster"},
+		cells:   cells,
+		write: func(r *measure.Report, w io.Writer) error {
+			if err := r.WriteRows(w); err != nil {
+				return err
+			}
+			return r.WriteRates(w)
+		},
+	}
+}
+
+// measureThroughput runs a closed loop, and counts allocations and snapshots.
+func (s cellSpec) measureThroughput(ctx context.Context, c cluster, propose measure.Do) (measure.Window, error) {
+	var mallocs []uint64 // at the start and at the end of the window
+	var saved [][]int
+	plan := measure.Plan{Workers: s.Proposers, WarmUp: s.WarmUp, Duration: s.Duration, Timeout: proposeTimeout}
+	w, err := measure.Run(ctx, plan, propose, func() (measure.Usage, error) {
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		mallocs, saved = append(mallocs, stats.Mallocs), append(saved, c.Saved())
+		return measure.Self()
+	})
+	if err != nil {
+		return w, err
+	}
+	w.Allocs = float64(mallocs[1]-mallocs[0]) / float64(max(w.Ops, 1))
+	for i := range members {
+		w.Snapshots = append(w.Snapshots, saved[1][i]-saved[0][i])
+	}
+	return w, nil
+}
+
+// snapshotsSuite measures the latency of steady writes while each member takes a snapshot of a
+// large state.
+func (s settings) snapshotsSuite() suite {
+	opt := options{
+		StateBytes:       int64(s.stateMiB) << 20,
+		CommandBytes:     s.bytes,
+		SnapshotEvery:    max(1, int(float64(s.rate)*s.snapshotsWithin.Seconds())),
+		RequestSnapshots: true,
+	}
+	return suite{
+		title: fmt.Sprintf("snapshots: a state of %d MiB, %d commands/s, each member begins a snapshot within %v",
+			s.stateMiB, s.rate, s.snapshotsWithin),
+		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "muster", "muster-no-capture"},
+		cells:   []cellSpec{{options: opt, Proposers: 256, PerSecond: s.rate, Duration: s.snapshotsWithin}},
+		write:   (*measure.Report).WriteTails,
+	}
+}
+
+// measureSnapshots proposes at a fixed rate until each member has taken a snapshot.
+//
+// muster takes its first snapshot within s.SnapshotEvery commands, and the next one only after
+// as much log as the state is large. The other libraries have no such rule. So that they take
+// one snapshot too, and not all at the same time, they get requests at even intervals.
+func (s cellSpec) measureSnapshots(ctx context.Context, c cluster, propose measure.Do) (measure.Window, error) {
+	runtime.GC() // finish the collection that building the states has started
+	pace := measure.Pace{PerSecond: s.PerSecond, Workers: s.Proposers, Timeout: proposeTimeout}
+	before := c.Saved()
+	w, err := pace.Run(ctx, propose, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, s.Duration+snapshotTimeout)
+		defer cancel()
+		g, groupCtx := errgroup.WithContext(ctx)
+		g.Go(func() error { return sleep(groupCtx, s.Duration) })
+		for i := range members {
+			g.Go(func() error {
+				if err := s.waitForSnapshot(groupCtx, c, i, before[i]); err != nil {
+					return fmt.Errorf("wait for a snapshot of %s: %w", memberName(i), err)
+				}
+				return nil
+			})
+		}
+		if err := g.Wait(); err != nil {
+			return err
+		}
+		return sleep(ctx, s.Duration/10) // what follows a snapshot, such as compacting the log, counts too
+	})
+	for i, n := range c.Saved() {
+		w.Snapshots = append(w.Snapshots, n-before[i])
+	}
+	return w, err
+}
+
+// waitForSnapshot waits until a member has saved its state more often than before, and has a
+// complete snapshot on disk that is at least as large as the state. It requests the snapshot if
+// the library needs that.
+func (s cellSpec) waitForSnapshot(ctx context.Context, c cluster, member, before int) error {
+	if r, ok := c.(snapshotRequester); ok {
+		if err := sleep(ctx, s.Duration*time.Duration(member+1)/members); err != nil {
+			return err
+		}
+		if err := r.RequestSnapshot(ctx, member); err != nil {
+			return err
+		}
+	}
+	for c.Saved()[member] == before || !hasFile(s.memberDir(member), c.SnapshotFiles(), s.StateBytes) {
+		if err := sleep(ctx, 50*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasFile reports whether a file in dir matches the pattern and has at least the given size.
+func hasFile(dir, pattern string, size int64) bool {
+	names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+	return slices.ContainsFunc(names, func(name string) bool {
+		info, err := os.Stat(filepath.Join(dir, name))
+		return err == nil && info.Size() >= size
+	})
+}
