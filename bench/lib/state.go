@@ -58,6 +58,9 @@ func (s *state) capture() *state {
 	return c
 }
 
+// stateHeaderBytes is the size of the number of commands, with which a saved state begins.
+const stateHeaderBytes = 8
+
 // Save writes the state.
 func (s *state) Save(w io.Writer) error {
 	if err := binary.Write(w, binary.BigEndian, s.applied.Load()); err != nil {

@@ -34,7 +34,7 @@ func (s settings) throughputSuite() suite {
 	return suite{
 		title: fmt.Sprintf("throughput: a state of %d MiB, a snapshot every %d commands, %v after %v of warm-up",
 			opt.StateBytes>>20, s.snapshotEvery, s.duration, s.warmUp),
-		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster"},
+		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster", "typed-json", "typed-binary"},
 		cells:   cells,
 		write: func(r *measure.Report, w io.Writer) error {
 			if err := r.WriteRows(w); err != nil {
@@ -125,8 +125,11 @@ func (s cellSpec) waitForSnapshot(ctx context.Context, c cluster, member, before
 		if err := sleep(ctx, s.Duration*time.Duration(member+1)/members); err != nil {
 			return err
 		}
-		if err := r.RequestSnapshot(ctx, member); err != nil {
-			return err
+		// A member refuses if it has applied nothing since its start, or since it received a snapshot.
+		for err := r.RequestSnapshot(ctx, member); err != nil; err = r.RequestSnapshot(ctx, member) {
+			if sleep(ctx, 50*time.Millisecond) != nil {
+				return err
+			}
 		}
 	}
 	for c.Saved()[member] == before || !hasFile(s.memberDir(member), c.SnapshotFiles(), s.StateBytes) {

@@ -65,6 +65,8 @@ var systems = map[string]system{
 	"dragonboat-tan":    {start: startDragonboatTan, peer: true},
 	"muster":            {start: startMusterCapturing},
 	"muster-no-capture": {start: startMusterNoCapture},
+	"typed-json":        {start: startTypedJSON},
+	"typed-binary":      {start: startTypedBinary},
 }
 
 func systemNamed(name string) (system, error) {

@@ -16,7 +16,7 @@ func TestEveryMemberTakesASnapshot(t *testing.T) {
 			t.Parallel()
 			s := settings{bytes: 128, stateMiB: 1, rate: 200, snapshotsWithin: 300 * time.Millisecond}
 			cell := s.snapshotsSuite().cells[0]
-			cell.System, cell.Dir = name, t.TempDir()
+			cell.System, cell.Dir, cell.StateBytes = name, t.TempDir(), 1<<15
 			w, err := cell.run(t.Context())
 			if err != nil {
 				t.Fatal(err)

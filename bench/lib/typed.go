@@ -1,0 +1,123 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/typed"
+)
+
+// jsonCommand is a command that package typed encodes as JSON, which is its default.
+type jsonCommand struct{ Data []byte }
+
+// binaryCommand is a command that encodes itself.
+type binaryCommand struct{ Data []byte }
+
+// MarshalBinary implements encoding.BinaryMarshaler.
+func (c *binaryCommand) MarshalBinary() ([]byte, error) { return c.Data, nil }
+
+// UnmarshalBinary implements encoding.BinaryUnmarshaler.
+func (c *binaryCommand) UnmarshalBinary(data []byte) error {
+	c.Data = bytes.Clone(data)
+	return nil
+}
+
+// typedCommand is the constraint for both kinds of commands.
+type typedCommand interface{ ~struct{ Data []byte } }
+
+func startTypedJSON(ctx context.Context, opt options) (cluster, error) {
+	encoded, err := json.Marshal(jsonCommand{make([]byte, opt.CommandBytes)})
+	if err != nil {
+		return nil, err
+	}
+	opt.CommandBytes = len(encoded)
+	return startTyped[jsonCommand](ctx, opt)
+}
+
+func startTypedBinary(ctx context.Context, opt options) (cluster, error) {
+	return startTyped[binaryCommand](ctx, opt)
+}
+
+// typedHeaderBytes is about how much package typed adds to each command in the log.
+const typedHeaderBytes = 30
+
+// typedCluster is a musterCluster whose commands go through package typed.
+type typedCluster[C typedCommand] struct {
+	*musterCluster
+	replicas [members]*typed.Replica[typedState, C, uint64]
+}
+
+// startTyped starts a cluster. opt.CommandBytes is the size of an encoded command.
+func startTyped[C typedCommand](ctx context.Context, opt options) (_ cluster, err error) {
+	c := &typedCluster[C]{}
+	opt.CommandBytes += typedHeaderBytes // for the same number of commands between snapshots
+	c.musterCluster, err = startMuster(ctx, opt, func(cfg muster.Config, i int, own *state) (*muster.Node, error) {
+		r, err := typed.Start(ctx, cfg, func(s *typedState, command C, _ typed.Info) (uint64, error) {
+			s.use(own)
+			return own.apply(jsonCommand(command).Data), nil
+		}, nil)
+		if err != nil {
+			return nil, err
+		}
+		c.replicas[i] = r
+		return r.Node(), nil
+	})
+	return c, err
+}
+
+// Propose implements cluster.
+func (c *typedCluster[C]) Propose(ctx context.Context, command []byte) error {
+	_, err := c.replicas[c.leader].Submit(ctx, C{Data: command})
+	return err
+}
+
+// typedState is a state as a value of package typed. Such a value begins as zero, so state is nil
+// until the first command.
+type typedState struct{ state *state }
+
+// use makes s refer to the member's own state, whose counters the benchmark reads. If s was
+// decoded from a snapshot, own gets its content.
+func (s *typedState) use(own *state) {
+	if s.state != nil && s.state != own {
+		own.pages, own.shared = s.state.pages, s.state.shared
+		own.applied.Store(s.state.applied.Load())
+	}
+	s.state = own
+}
+
+// Clone lets package typed write snapshots while it applies commands.
+func (s *typedState) Clone() *typedState {
+	if s.state == nil {
+		return &typedState{}
+	}
+	return &typedState{s.state.capture()}
+}
+
+// Hash replaces the default hash, which would encode the state and so count as a snapshot.
+func (s *typedState) Hash() (uint64, error) {
+	if s.state == nil {
+		return 0, nil
+	}
+	return s.state.applied.Load(), nil
+}
+
+// MarshalBinary implements encoding.BinaryMarshaler.
+func (s *typedState) MarshalBinary() ([]byte, error) {
+	if s.state == nil {
+		return nil, nil
+	}
+	b := bytes.NewBuffer(make([]byte, 0, stateHeaderBytes+len(s.state.pages)*len(page{})))
+	err := s.state.Save(b)
+	return b.Bytes(), err
+}
+
+// UnmarshalBinary implements encoding.BinaryUnmarshaler.
+func (s *typedState) UnmarshalBinary(data []byte) error {
+	if len(data) == 0 {
+		return nil
+	}
+	s.state = newState(int64(len(data) - stateHeaderBytes))
+	return s.state.load(bytes.NewReader(data))
+}
