@@ -49,7 +49,10 @@ func (s settings) throughputSuite() suite {
 func (s cellSpec) measureThroughput(ctx context.Context, c cluster, propose measure.Do) (measure.Window, error) {
 	var mallocs []uint64 // at the start and at the end of the window
 	var saved [][]int
-	plan := measure.Plan{Workers: s.Proposers, WarmUp: s.WarmUp, Duration: s.Duration, Timeout: proposeTimeout}
+	// All commands have one deadline. A timer for each would take a quarter of the CPU time at high rates.
+	ctx, cancel := context.WithTimeout(ctx, s.WarmUp+s.Duration+proposeTimeout)
+	defer cancel()
+	plan := measure.Plan{Workers: s.Proposers, WarmUp: s.WarmUp, Duration: s.Duration}
 	w, err := measure.Run(ctx, plan, propose, func() (measure.Usage, error) {
 		var stats runtime.MemStats
 		runtime.ReadMemStats(&stats)

@@ -14,7 +14,7 @@ type Plan struct {
 	WarmUp   time.Duration // load that isn't counted, before Duration
 	Duration time.Duration // the measured window
 	Ops      int64         // if not 0, the window has no warm-up and ends after this many operations
-	Timeout  time.Duration // of one operation
+	Timeout  time.Duration // of one operation; 0: operations end only with the context of Run
 	Before   Do            // called before each operation, and not timed; may be nil
 }
 
@@ -30,8 +30,8 @@ type Usage struct {
 type Do func(ctx context.Context, worker, n int) error
 
 // Run runs the load and returns the results of the measured window. It calls usage
-// at the start and the end of the window. It returns at most p.Timeout after the
-// end of the window or of ctx.
+// at the start and the end of the window. If p.Timeout is set, it returns at most that
+// long after the end of the window or of ctx.
 func Run(ctx context.Context, p Plan, do Do, usage func() (Usage, error)) (Window, error) {
 	var (
 		stop     = make(chan struct{})
@@ -140,13 +140,18 @@ type worker struct {
 const errorPause = 10 * time.Millisecond
 
 func (w *worker) loop(ctx context.Context, stop <-chan struct{}, counting *atomic.Bool, p Plan, id int, do Do) {
+	ctx, stopWorker := context.WithCancel(ctx) // so that the workers don't contend for the locks of one context
+	defer stopWorker()
 	for n := 0; ; n++ {
 		select {
 		case <-stop:
 			return
 		default:
 		}
-		opCtx, cancel := context.WithTimeout(ctx, p.Timeout)
+		opCtx, cancel := ctx, func() {}
+		if p.Timeout > 0 {
+			opCtx, cancel = context.WithTimeout(ctx, p.Timeout)
+		}
 		var err error
 		if p.Before != nil {
 			err = p.Before(opCtx, id, n)
