@@ -33,6 +33,7 @@ func (n *Node) Ready(ctx context.Context) error {
 // may be called on any member. The caller must not change command afterwards. With a context
 // from [Node.Lead], the command is limited to that term.
 //
+// ctx should have a deadline, because a command or its result can be lost between members.
 // While the state machine has more than a second of work, new commands wait before they enter
 // the log. A command whose wait would use up two thirds of the time until the deadline of ctx is refused
 // with ErrOverloaded.

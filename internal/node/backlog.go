@@ -179,7 +179,7 @@ func (n *Node) checkTurn(c *caller) error {
 }
 
 // admitWaiting admits as many waiting callers as the backlog allows. It is called when the
-// backlog has shrunk, and at each tick.
+// backlog has shrunk.
 func (n *Node) admitWaiting() {
 	if b := &n.backlog; b.waiting.Load() > 0 {
 		b.mu.Lock()
@@ -195,10 +195,27 @@ func (n *Node) admitWaitingLocked() {
 		if n.expectedBacklog() > max(shortBacklog, min(maxBacklog, c.patience())) {
 			return
 		}
-		b.uncommitted.Add(1)
-		b.remove(c)
-		close(c.admitted)
+		b.admit(c)
 	}
+}
+
+func (b *backlog) admit(c *caller) {
+	b.uncommitted.Add(1)
+	b.remove(c)
+	close(c.admitted)
+}
+
+// admitAtTick is like admitWaiting, but admits at least one caller if the state machine is idle.
+// The uncommitted commands may have been lost on their way to the leader, and only a later
+// command reveals that.
+func (n *Node) admitAtTick() {
+	b := &n.backlog
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if first := b.callers.Front(); first != nil && n.unapplied() == 0 {
+		b.admit(first.Value.(*caller))
+	}
+	n.admitWaitingLocked()
 }
 
 // countCommitted moves the commands of committed entries into the count of queued ones. It is

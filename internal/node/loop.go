@@ -46,7 +46,7 @@ func (n *Node) loop() {
 		n.recordConfirmedReads()
 		if ticked {
 			n.m.AfterTick()
-			n.admitWaiting()
+			n.admitAtTick()
 		}
 	}
 }

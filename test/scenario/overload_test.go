@@ -137,3 +137,26 @@ func TestFastBatchesAreNotRefused(t *testing.T) {
 		}
 	})
 }
+
+func TestLostCommandsDoNotBlockTheQueue(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := slowCluster(t, counters{})
+		leader, m := c.Leader(t.Context()), follower(t.Context(), c)
+		propose(t, m, "x")
+		c.Block(m.Name, leader.Name)
+		var callers sync.WaitGroup
+		for range 30 {
+			callers.Go(func() {
+				if _, err := m.Propose(t.Context(), []byte("x")); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(10 * time.Millisecond)
+		c.Cut(m.Name, leader.Name)
+		c.Heal()
+		time.Sleep(time.Second)
+		propose(t, m, "later")
+		callers.Wait()
+	})
+}
