@@ -43,6 +43,11 @@ type Options struct {
 	// test has stopped or crashed the member, or when the test ends. The node is
 	// closed by then, so calls of its methods have ended or are about to.
 	Start func(m *Member) (stop func())
+
+	// State, if set, describes the state of a machine for [Cluster.Agree]. The
+	// descriptions of two machines must be equal if and only if their states
+	// are. The node applies no command until State returns.
+	State func(m statemachine.Machine) (string, error)
 }
 
 // Cluster is a set of members on a network in memory.
@@ -160,7 +165,7 @@ func (c *Cluster) TryStart(name string) (*Member, error) {
 	m := &Member{Name: name, Machine: c.opt.Machine(name)}
 	cfg.OnEvent = m.listen(cfg.OnEvent)
 	c.net.Up(name)
-	node, err := muster.Start(context.Background(), cfg, m.Machine)
+	node, err := muster.Start(context.Background(), cfg, c.guardMachine(m, cfg))
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,9 @@
 //		…
 //	}
 //
+// Options.Start runs the program's service on each member, and [Cluster.Agree]
+// compares the states of the members.
+//
 // The members are real nodes of package muster, with their goroutines, timeouts
 // and files (in t.TempDir). Only the network is in memory. In a
 // [testing/synctest] bubble time is virtual: a test can wait for an hour

@@ -1,9 +1,10 @@
 package mustertest
 
 import (
-	"errors"
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/statemachine"
@@ -20,36 +21,74 @@ type MachineTest struct {
 	Command func(i int) []byte
 
 	// State describes the state of an open machine. The descriptions of two
-	// machines must be equal if and only if their states are. By default only
-	// the results of commands are compared, as printed by fmt.
+	// machines must be equal if and only if their states are. The results of
+	// commands, as printed by fmt, and the hash of a [statemachine.Hasher] are
+	// compared too.
+	//
+	// Without State and a hash, TestMachine compares checkpoints, as far as it
+	// can tell that they depend on nothing but the state. That works for most
+	// machines in memory, but finds few faults of a machine on a database.
 	State func(m statemachine.Machine) (string, error)
 }
 
 // TestMachine tests whether a machine fulfils the contract of [statemachine.Machine]. A
 // cluster relies on every rule of the contract, and a violation may cause damage only
-// months later. There is one subtest for each rule.
+// months later. There is one subtest for each rule. The rules of [statemachine.Capturer] and
+// [statemachine.Hasher] apply to machines that implement them. Run the test with the race
+// detector too.
+//
+// The subtest Repeatable finds machines that depend on the iteration order of a map, on random
+// numbers or on global variables. The subtest Clock finds machines that depend on the time. It
+// runs the test program again, for this subtest only, and changes the clock of that process with
+// [testing/synctest]. So TestMain and the code of the test before TestMachine run twice.
+//
+// TestMachine starts subtests, and therefore can't be called in a synctest bubble.
 func TestMachine(t *testing.T, x MachineTest) {
 	if x.Command == nil {
 		x.Command = func(i int) []byte { return fmt.Appendf(nil, "command %d", i) }
 	}
 	for _, r := range rules {
+		w := &harness{MachineTest: x}
 		t.Run(r.name, func(t *testing.T) {
-			w := &harness{MachineTest: x, tempDir: t.TempDir}
-			if err := w.run(r); err != nil {
+			if err := w.run(t, r); err != nil {
 				t.Error(err)
 			}
 		})
+		if w.reported {
+			t.SkipNow() // the first process runs the rest of the test
+		}
 	}
 }
 
 // harness runs the test of one rule.
 type harness struct {
 	MachineTest
-	tempDir func() string
-	open    []*subject
+	t        *testing.T
+	dir      string // holds the directories from tempDir
+	open     []*subject
+	varies   map[variation]bool
+	reported bool // this is the second process of the rule Clock, and it has finished
 }
 
-// violation is the panic value of fail.
+// tempDir returns a new empty directory.
+func (w *harness) tempDir() string {
+	dir, err := os.MkdirTemp(w.dir, "")
+	check(err, "create a directory")
+	return dir
+}
+
+// scratch calls f, and then deletes the directories that f got from tempDir. f must stop the
+// machines that it opens.
+func (w *harness) scratch(f func()) {
+	outer := w.dir
+	w.dir = w.tempDir()
+	f()
+	check(os.RemoveAll(w.dir), "delete a directory")
+	w.dir = outer
+}
+
+// violation is the panic value that ends the test of a rule. Its error is nil if the rule
+// doesn't apply to the machine.
 type violation struct{ error }
 
 // fail ends the test of a rule with an error.
@@ -63,7 +102,8 @@ func check(err error, what string) {
 }
 
 // run tests one rule and closes the machines that the test opened.
-func (w *harness) run(r rule) (err error) {
+func (w *harness) run(t *testing.T, r rule) (err error) {
+	w.t, w.dir, w.varies = t, t.TempDir(), map[variation]bool{}
 	defer func() {
 		if p := recover(); p != nil {
 			v, ok := p.(violation)
@@ -73,6 +113,9 @@ func (w *harness) run(r rule) (err error) {
 			err = v.error
 		}
 		for _, s := range w.open {
+			for _, closed := range s.captures {
+				<-closed
+			}
 			if cerr := s.Close(); cerr != nil && err == nil {
 				err = fmt.Errorf("Close: %w", cerr)
 			}
@@ -91,6 +134,8 @@ type subject struct {
 	opened  uint64   // the index that Open returned
 	through uint64   // the index up to which entries were applied
 	results []string // results of the wanted entries, in order
+
+	captures []chan struct{} // each is closed when its capture is
 }
 
 func (w *harness) start(dir string) *subject {
@@ -181,15 +226,27 @@ func (s *subject) same(o *subject, what string) {
 	if s.through != o.through {
 		fail("%s: through %d and %d", what, s.through, o.through)
 	}
-	if s.w.State == nil {
-		return
-	}
-	a, aerr := s.w.State(s.Machine)
-	b, berr := s.w.State(o.Machine)
-	check(errors.Join(aerr, berr), "State")
-	if a != b {
+	if a, b := s.describe(), o.describe(); a != b {
 		fail("%s: the states differ:\n%s\n%s", what, a, b)
 	}
+}
+
+// describe describes the state by MachineTest.State and by the hash. It returns "" if neither exists.
+func (s *subject) describe() string {
+	var parts []string
+	if s.w.State != nil {
+		parts = append(parts, "state "+s.state())
+	}
+	if _, ok := s.Machine.(statemachine.Hasher); ok {
+		parts = append(parts, fmt.Sprintf("hash %016x", s.hash()))
+	}
+	return strings.Join(parts, ", ")
+}
+
+func (s *subject) state() string {
+	state, err := s.w.State(s.Machine)
+	check(err, "State")
+	return state
 }
 
 // sameFuture applies the rest of the log to both machines and compares the

@@ -182,7 +182,7 @@ func TestMachineFindsFaults(t *testing.T) {
 		}}},
 	} {
 		t.Run(x.promise, func(t *testing.T) {
-			w := &harness{tempDir: t.TempDir, MachineTest: MachineTest{State: journalState, Command: func(i int) []byte {
+			w := &harness{MachineTest: MachineTest{State: journalState, Command: func(i int) []byte {
 				return fmt.Appendf(nil, "c%d", i)
 			}}}
 			w.New = func() statemachine.Machine {
@@ -193,7 +193,7 @@ func TestMachineFindsFaults(t *testing.T) {
 				if r.name != x.promise {
 					continue
 				}
-				err := w.run(r)
+				err := w.run(t, r)
 				if err == nil {
 					t.Error("the fault was not found")
 				}

@@ -16,7 +16,9 @@ type Member struct {
 	Name    string
 	Machine statemachine.Machine // the machine that Options.Machine returned for it
 
-	stop func() // the result of Options.Start
+	stop  func() // the result of Options.Start
+	guard *guard // nil if Agree can't read the state
+	group string // Agree compares the members of one group
 
 	mu     sync.Mutex
 	events []event.Event

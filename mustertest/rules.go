@@ -18,6 +18,8 @@ type rule struct {
 var rules = []rule{
 	{"EmptyIsZero", (*harness).emptyIsZero},
 	{"ResultsPerEntry", (*harness).resultsPerEntry},
+	{"Clock", (*harness).clock},
+	{"Repeatable", (*harness).repeatable},
 	{"Deterministic", (*harness).deterministic},
 	{"WantedChangesNothing", (*harness).wantedChangesNothing},
 	{"CommandIsNotKept", (*harness).commandIsNotKept},
@@ -27,6 +29,10 @@ var rules = []rule{
 	{"RestoreReplaces", (*harness).restoreReplaces},
 	{"ReopenAfterRestore", (*harness).reopenAfterRestore},
 	{"DurableBesideApply", (*harness).durableBesideApply},
+	{"HashDependsOnlyOnState", (*harness).hashDependsOnlyOnState},
+	{"HashShowsDifferences", (*harness).hashShowsDifferences},
+	{"CaptureRestores", (*harness).captureRestores},
+	{"CaptureIsIsolated", (*harness).captureIsIsolated},
 }
 
 // fresh opens a new machine in a new directory and applies all entries up to and including

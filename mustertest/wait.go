@@ -81,32 +81,6 @@ func (c *Cluster) Others(names ...string) []string {
 	return slices.DeleteFunc(c.Running(), func(n string) bool { return slices.Contains(names, n) })
 }
 
-// Agree waits until all running members have applied the same index. It ends
-// the test if a member has stopped or if journals differ.
-func (c *Cluster) Agree(ctx context.Context) {
-	c.t.Helper()
-	c.Until(ctx, "all members have applied the same index", func() bool {
-		var first uint64
-		for i, name := range c.Running() {
-			m := c.Member(name)
-			if err := m.Err(); err != nil {
-				c.t.Fatalf("%s has stopped: %v", name, err)
-			}
-			s := m.Status()
-			if i == 0 {
-				first = s.Applied
-			}
-			if s.Applied != first || s.Applied < s.Committed || s.Applied == 0 {
-				return false
-			}
-		}
-		return true
-	})
-	if err := c.compareJournals(); err != nil {
-		c.t.Fatal(err)
-	}
-}
-
 // compareJournals returns an error unless each journal is a prefix of the
 // longest one.
 func (c *Cluster) compareJournals() error {

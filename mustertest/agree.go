@@ -1,0 +1,221 @@
+package mustertest
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Agree waits until all running members have applied the same index, and compares their states.
+// It ends the test if a member has stopped or if the states differ, and names the member whose
+// state differs from that of the majority.
+//
+// Journals are always compared. Other machines are compared by the first of these that exists:
+//
+//   - Options.State.
+//   - The hash of a [statemachine.Hasher].
+//   - The output of Save, for a machine from [statemachine.InMemory]. If that output varies, as it
+//     does when Save iterates over a map, Agree ignores the order of the bytes. It then misses a
+//     difference that lies only in an order. If the bytes themselves vary, it compares nothing.
+//
+// Hashes and the output of Save are compared only among members that have the same features and
+// application version, and the output of Save only among machines of one type.
+func (c *Cluster) Agree(ctx context.Context) {
+	c.t.Helper()
+	var differ error
+	c.Until(ctx, "all members have applied the same index", func() (ok bool) {
+		c.t.Helper()
+		if c.sameIndex() {
+			ok, differ = c.compareStates()
+		}
+		return ok
+	})
+	if differ == nil {
+		differ = c.compareJournals()
+	}
+	if differ != nil {
+		c.t.Fatal(differ)
+	}
+}
+
+// sameIndex reports whether all running members have applied the same index, and all entries
+// that they know to be committed.
+func (c *Cluster) sameIndex() bool {
+	c.t.Helper()
+	var first uint64
+	for i, name := range c.Running() {
+		m := c.Member(name)
+		if err := m.Err(); err != nil {
+			c.t.Fatalf("%s has stopped: %v", name, err)
+		}
+		s := m.Status()
+		if i == 0 {
+			first = s.Applied
+		}
+		if s.Applied != first || s.Applied < s.Committed || s.Applied == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// guardMachine returns the machine to pass to the node of m. If Agree can compare the state of m,
+// guardMachine also sets m.guard and m.group.
+func (c *Cluster) guardMachine(m *Member, cfg muster.Config) (machine statemachine.Machine) {
+	version := fmt.Sprint(cfg.AppVersion, slices.Sorted(slices.Values(cfg.Features)))
+	_, hashes := m.Machine.(statemachine.Hasher)
+	switch memory := memoryType(m.Machine); {
+	case c.opt.State != nil:
+	case hashes:
+		m.group = version
+	case memory != nil:
+		m.group = version + memory.String()
+	default:
+		return m.Machine
+	}
+	m.guard, machine = newGuard(m.Machine)
+	return machine
+}
+
+// compareStates returns an error if the states of running members differ. It returns false if
+// the machines are in use or at different indexes.
+func (c *Cluster) compareStates() (compared bool, err error) {
+	groups := map[string][]*Member{}
+	for _, name := range c.Running() {
+		m := c.Member(name)
+		if m.guard == nil {
+			continue
+		}
+		if !m.guard.tryAcquire() {
+			return false, nil
+		}
+		defer m.guard.release()
+		groups[m.group] = append(groups[m.group], m)
+		if !m.guard.valid || m.guard.through != groups[m.group][0].guard.through {
+			return false, nil
+		}
+	}
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		members := groups[group]
+		if len(members) == 1 {
+			continue
+		}
+		states, err := c.describeStates(members)
+		if err == nil {
+			err = differentStates(members, states)
+		}
+		if err != nil {
+			return true, err
+		}
+	}
+	return true, nil
+}
+
+// describeStates describes the state of each member of a group. Equal states have equal
+// descriptions. It returns nil if the states can't be compared.
+func (c *Cluster) describeStates(members []*Member) (states []string, err error) {
+	describe := c.opt.State
+	if describe == nil {
+		if _, ok := members[0].Machine.(statemachine.Hasher); !ok {
+			return c.describeSaves(members), nil
+		}
+		describe = describeHash
+	}
+	for _, m := range members {
+		state, err := describe(m.Machine)
+		if err != nil {
+			return nil, fmt.Errorf("read the state of %s: %w", m.Name, err)
+		}
+		states = append(states, state)
+	}
+	return states, nil
+}
+
+// describeHash describes the state of a machine that is a Hasher.
+func describeHash(m statemachine.Machine) (string, error) {
+	sum, err := m.(statemachine.Hasher).Hash()
+	return fmt.Sprintf("hash %016x", sum), err
+}
+
+// describeSaves describes the states of machines in memory by what they save. It returns nil
+// unless the descriptions differ, and remain the same each time the machines save their states.
+func (c *Cluster) describeSaves(members []*Member) []string {
+	seeded := containsType(memoryType(members[0].Machine), isSeed)
+	var first [2][]string // with and without the order of the bytes; nil if it shows no difference
+	for i := range samples {
+		var now [2][]string
+		for _, m := range members {
+			s, err := c.save(m)
+			if err != nil || seeded && !s.text { // compression and checksums turn an order into other bytes
+				return nil
+			}
+			const format = "Save writes data with the digest %.8x (set Options.State if equal states can be saved differently)"
+			now[0] = append(now[0], fmt.Sprintf(format, s.exact))
+			now[1] = append(now[1], fmt.Sprintf(format, sha256.Sum256(fmt.Append(nil, s.counts))))
+		}
+		if i == 0 {
+			first = now
+		}
+		for k := range first {
+			if !slices.Equal(first[k], now[k]) || allEqual(now[k]) || seeded && k == 0 {
+				first[k] = nil
+			}
+		}
+		if first[0] == nil && first[1] == nil {
+			return nil
+		}
+	}
+	if first[0] != nil {
+		return first[0]
+	}
+	return first[1]
+}
+
+// save summarises a checkpoint of the member's machine.
+func (c *Cluster) save(m *Member) (saved, error) {
+	dir, err := os.MkdirTemp(c.dir, "state-of-")
+	if err != nil {
+		return saved{}, err
+	}
+	defer os.RemoveAll(dir)
+	if err := m.Machine.Checkpoint(dir); err != nil {
+		return saved{}, err
+	}
+	return readSaved(dir)
+}
+
+// allEqual reports whether all elements of s are equal.
+func allEqual[T comparable](s []T) bool {
+	return !slices.ContainsFunc(s, func(x T) bool { return x != s[0] })
+}
+
+// differentStates returns an error unless the states of the members are equal.
+func differentStates(members []*Member, states []string) error {
+	if allEqual(states) {
+		return nil
+	}
+	count := map[string]int{}
+	for _, state := range states {
+		count[state]++
+	}
+	var odd []string
+	var list strings.Builder
+	for i, m := range members {
+		if count[states[i]] <= len(members)/2 {
+			odd = append(odd, m.Name)
+		}
+		fmt.Fprintf(&list, "\n%s: %s", m.Name, states[i])
+	}
+	index, names := members[0].guard.through, strings.Join(odd, " and ")
+	if len(odd) == len(members) {
+		return fmt.Errorf("at index %d the states of %s differ, and no state has a majority:%s", index, names, &list)
+	}
+	return fmt.Errorf("at index %d the state of %s differs from that of the majority:%s", index, names, &list)
+}

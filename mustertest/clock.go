@@ -1,0 +1,200 @@
+package mustertest
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/statemachine"
+)
+
+// reportVariable is set in the environment of the process that the rule Clock starts. It names the
+// file for the clockReport.
+const reportVariable = "MUSTERTEST_CLOCK_REPORT"
+
+// clockJump changes every field of a date and a time, when it is added to the first instant of a
+// synctest bubble. That includes the day of the week and the quarter.
+const clockJump = (40*365+138)*24*time.Hour + 13*time.Hour + 17*time.Minute + 19*time.Second + 123456789
+
+// clockReport is the result of applying the test log at different times.
+type clockReport struct {
+	Difference string // empty if the time made no difference
+	Hash       hashedLog
+}
+
+// hashedLog is the hash of a machine that has applied the test log. It is zero for a machine
+// that is no Hasher.
+type hashedLog struct {
+	Commands [sha256.Size]byte
+	State    uint64
+}
+
+// clock tests that the machine doesn't depend on the time.
+//
+// Only a synctest bubble can change the time. But a correct machine may end the process there,
+// for example by passing a channel to a goroutine outside. So the bubbles run in a second process.
+func (w *harness) clock() {
+	if file := os.Getenv(reportVariable); file != "" {
+		b, err := json.Marshal(w.atDifferentTimes())
+		check(err, "encode the report")
+		check(os.WriteFile(file, b, 0o600), "write the report")
+		w.reported = true
+		return
+	}
+	begun := time.Now()
+	before := w.record(1, withCommands)[0]
+	report, err := w.askSecondProcess(10*time.Second + 100*time.Since(begun))
+	if err != nil {
+		w.t.Logf("The machine could not be tested with a changed clock, so clocks coarser than a second go unnoticed: %v", err)
+		time.Sleep(time.Second)
+		report.Difference = w.difference(before, w.record(1, withCommands)[0])
+	}
+	if report.Difference != "" {
+		fail("two machines applied the same commands at different times, and %s\n"+
+			"Apply probably reads the clock. Put the time into the command instead.", report.Difference)
+	}
+	if own := w.hashLog(); own.Commands == report.Hash.Commands && own.State != report.Hash.State && own == w.hashLog() {
+		fail("the same commands gave the hash %016x here and %016x in another process\n"+
+			"Hash or Apply probably uses a value that each process chooses, such as a seed of hash/maphash.", own.State, report.Hash.State)
+	}
+}
+
+// askSecondProcess runs the current test in a new process, and returns the report of that process.
+func (w *harness) askSecondProcess(timeout time.Duration) (report clockReport, err error) {
+	program, err := os.Executable()
+	if err != nil {
+		return report, err
+	}
+	levels := strings.Split(w.t.Name(), "/")
+	for i, name := range levels {
+		levels[i] = "^" + regexp.QuoteMeta(name) + "$"
+	}
+	// The timeout ends the new process even if this one is killed.
+	args := []string{"-test.run=" + strings.Join(levels, "/"), "-test.timeout=" + timeout.String()}
+	flag.Visit(func(f *flag.Flag) {
+		if !strings.HasPrefix(f.Name, "test.") || f.Name == "test.short" {
+			args = append(args, "-"+f.Name+"="+f.Value.String())
+		}
+	})
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	dir := w.tempDir()
+	file := filepath.Join(dir, "report")
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = append(os.Environ(), reportVariable+"="+file, "TMPDIR="+dir, "GOTMPDIR="+dir, "GORACE=atexit_sleep_ms=0")
+	cmd.WaitDelay = time.Second
+	output, runErr := cmd.CombinedOutput()
+	b, err := os.ReadFile(file)
+	if err != nil {
+		return report, fmt.Errorf("the second process wrote no report (%v):\n%.500s", runErr, output) //nolint:errorlint // runErr may be nil
+	}
+	return report, json.Unmarshal(b, &report)
+}
+
+// atDifferentTimes applies the test log in bubbles with different clocks.
+func (w *harness) atDifferentTimes() clockReport {
+	// Goroutines that the machine's packages start at their first use must not belong to a bubble.
+	w.record(1, withCommands)
+	report := clockReport{Hash: w.hashLog()}
+
+	var empty [2]trace
+	var runs [2][]trace
+	for i, jump := range []time.Duration{0, clockJump} {
+		w.inBubble(func() {
+			time.Sleep(jump) // before a machine has started a ticker
+			empty[i], runs[i] = w.record(1, withoutCommands)[0], w.record(1, withCommands)
+			if onDisk(empty[i]) {
+				runs[i] = append(runs[i], w.record(11, withCommands)...)
+			}
+		})
+	}
+	early, late := runs[0], runs[1]
+	report.Difference = w.difference(early[0], late[0])
+	// The files of a machine on disk may vary by themselves, or hold the time of the last write.
+	constant := func(all []trace) bool {
+		return !slices.ContainsFunc(all, func(t trace) bool { return !sameBytes(all[0], t) })
+	}
+	if onDisk(early[0]) && constant(early) && constant(late) && constant(empty[:]) && !sameBytes(early[0], late[0]) {
+		report.Difference = differentCheckpoints
+	}
+	if report.Difference == "" {
+		report.Difference = w.difference(early[0], w.recordWithPauses())
+	}
+	// If machines also differ at the same time, the cause is not the clock. Other rules report that.
+	for i := 0; i < 32 && report.Difference != ""; i++ {
+		w.inBubble(func() {
+			if w.difference(early[0], w.record(1, oneAtATime)[0]) != "" {
+				report = clockReport{}
+			}
+		})
+	}
+	return report
+}
+
+// onDisk reports whether a trace has checkpoints of a machine on disk.
+func onDisk(t trace) bool {
+	return slices.ContainsFunc(t.saved(), func(s saved) bool { return !s.inMemory })
+}
+
+// oneAtATime applies the test log up to an index, with one call for each entry.
+func oneAtATime(s *subject, through uint64) { s.apply(through, 1, true) }
+
+// recordWithPauses lets more and more time pass between two entries. This finds a machine that
+// measures durations, for example to let keys expire.
+func (w *harness) recordWithPauses() (t trace) {
+	// A long pause takes real time if the machine has a ticker.
+	var late atomic.Bool
+	defer time.AfterFunc(200*time.Millisecond, func() { late.Store(true) }).Stop()
+	w.inBubble(func() {
+		pause := time.Second
+		t = w.record(1, func(s *subject, through uint64) {
+			for s.through < through {
+				oneAtATime(s, s.through+1)
+				if !late.Load() {
+					time.Sleep(pause)
+					pause += pause / 2
+				}
+			}
+		})[0]
+	})
+	return t
+}
+
+// inBubble calls f in a synctest bubble. Goroutines that f leaves behind stay blocked.
+func (w *harness) inBubble(f func()) {
+	failure := any(violation{errors.New("the machine is blocked in a synctest bubble")})
+	defer func() {
+		_ = recover() // synctest.Test panics if goroutines remain
+		if failure != nil {
+			panic(failure)
+		}
+	}()
+	synctest.Test(w.t, func(*testing.T) {
+		defer func() { failure = recover() }()
+		f()
+	})
+}
+
+// hashLog applies the test log to a new machine, and returns its hash.
+func (w *harness) hashLog() hashedLog {
+	s := w.fresh(0)
+	defer s.stop()
+	if _, ok := s.Machine.(statemachine.Hasher); !ok {
+		return hashedLog{}
+	}
+	withCommands(s, lastIndex)
+	return hashedLog{sha256.Sum256(fmt.Append(nil, w.entries(0, lastIndex, true))), s.hash()}
+}

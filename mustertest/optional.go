@@ -1,0 +1,190 @@
+package mustertest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/statemachine"
+)
+
+// require ends the test of a rule without an error, unless s implements the interface T.
+func require[T any](s *subject) T {
+	x, ok := s.Machine.(T)
+	if !ok {
+		panic(violation{})
+	}
+	return x
+}
+
+func (s *subject) hash() uint64 {
+	sum, err := require[statemachine.Hasher](s).Hash()
+	check(err, "Hash")
+	return sum
+}
+
+// hashDependsOnlyOnState compares the hashes of equal states that were built in different ways.
+func (w *harness) hashDependsOnlyOnState() {
+	for _, index := range traceIndexes { // the first state is small, and may have a map with two keys
+		s := w.fresh(index)
+		want := s.hash()
+		for range samples {
+			if got := s.hash(); got != want {
+				fail("two calls of Hash returned %016x and %016x\nHash probably depends on the iteration order of a map.", want, got)
+			}
+		}
+	}
+	a, b := w.fresh(half), w.fresh(firstIndex+2)
+	compare := func(after string) {
+		if x, y := a.hash(), b.hash(); x != y {
+			fail("the hash is %016x after Apply, but %016x after %s\n"+
+				"A part of the state is lost, or the machine keeps a hash that it doesn't restore with the state.", x, y, after)
+		}
+	}
+	b.hash() // a machine may cache the result
+	dir := a.checkpoint()
+	b.restore(dir)
+	compare("Restore")
+	b.stop()
+	if b = w.start(b.dir); b.opened < half {
+		b.restore(dir)
+	}
+	compare("Restore, Close and Open")
+	a.apply(lastIndex, 3, true)
+	b.apply(lastIndex, 3, true)
+	compare("Restore and further commands")
+	b = w.fresh(lastIndex)
+	b.stop()
+	b = w.replayed(b.dir, lastIndex)
+	compare("Close, Open and applying lost entries again")
+}
+
+// hashShowsDifferences checks that the hash changes when the state does.
+func (w *harness) hashShowsDifferences() {
+	const cause = "Hash probably leaves out a part of the state."
+	a := w.fresh(0)
+	hashes := []uint64{a.hash()}
+	for index := uint64(firstIndex); index <= lastIndex; index++ {
+		a.apply(index, lastIndex, true)
+		hashes = append(hashes, a.hash())
+		if w.State == nil || !allEqual(hashes[len(hashes)-2:]) {
+			continue
+		}
+		b := w.fresh(index - 1)
+		withoutCommands(b, index) // State may include the index
+		if x, y := a.state(), b.state(); x != y && a.hash() == b.hash() {
+			fail("different states have the same hash %016x:\n%s\n%s\n%s", a.hash(), x, y, cause)
+		}
+		b.stop()
+	}
+	if w.State != nil || !allEqual(hashes) {
+		return
+	}
+	// The commands may have changed nothing.
+	a, b := w.fresh(half), w.fresh(0)
+	withoutCommands(b, half)
+	dir := a.checkpoint()
+	differ := mustReadSaved(dir).inMemory && w.checkpointsDiffer(dir, b.checkpoint(), half)
+	a.results = nil
+	withCommands(a, lastIndex)
+	withCommands(b, lastIndex)
+	if differ || !slices.Equal(a.results, b.results) {
+		fail("the commands changed the state, but the hash is always %016x\n%s", hashes[0], cause)
+	}
+}
+
+// captured is what a capture has written.
+type captured struct {
+	dir    string
+	hash   uint64
+	hashed bool // the capture is a Hasher
+}
+
+// capture captures the state of s. Another goroutine waits until begin is closed, then hashes
+// and writes the capture, and closes it. The returned function waits for that goroutine.
+func (s *subject) capture(begin <-chan struct{}) func() captured {
+	c, err := require[statemachine.Capturer](s).Capture()
+	check(err, "Capture")
+	out, done := captured{dir: s.w.tempDir()}, make(chan struct{})
+	go func() {
+		defer close(done)
+		select {
+		case <-begin:
+		case <-time.After(2 * time.Second): // Apply may wait for Close, as bbolt does to grow its file
+		}
+		if h, ok := c.(statemachine.Hasher); ok {
+			out.hash, err = h.Hash()
+			out.hashed = true
+		}
+		err = errors.Join(err, c.Checkpoint(context.Background(), out.dir), c.Close())
+	}()
+	s.captures = append(s.captures, done)
+	return func() captured {
+		<-done
+		check(err, "hash, write and close the capture")
+		return out
+	}
+}
+
+// captureNow writes a capture of s, and returns when it is closed.
+func (s *subject) captureNow() captured {
+	begin := make(chan struct{})
+	close(begin)
+	return s.capture(begin)()
+}
+
+// verify checks that a capture holds the state at the middle of the log.
+func (w *harness) verify(c captured, what string) {
+	want, got := w.fresh(half), w.fresh(firstIndex+2)
+	if _, ok := want.Machine.(statemachine.Hasher); ok && c.hashed && c.hash != want.hash() {
+		fail("%s: its hash is %016x, but the machine's hash at that index is %016x", what, c.hash, want.hash())
+	}
+	check(got.Restore(c.dir, half), what+": Restore")
+	got.through = half
+	got.same(want, what)
+	if got.describe() == "" && mustReadSaved(c.dir).inMemory && w.checkpointsDiffer(c.dir, want.captureNow().dir, half) {
+		fail("%s: %s", what, differentCheckpoints)
+	}
+	got.sameFuture(want, what)
+}
+
+// captureRestores checks a capture that is written at once. The machine has been captured before:
+// a node may close a capture without writing it, or cancel the write.
+func (w *harness) captureRestores() {
+	s := w.fresh(firstIndex + 2)
+	cancelled, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, write := range []bool{false, true} {
+		c, err := require[statemachine.Capturer](s).Capture()
+		check(err, "Capture")
+		if write {
+			_ = c.Checkpoint(cancelled, w.tempDir()) // it may finish or fail
+		}
+		check(c.Close(), "close the capture")
+		s.apply(s.through+2, 1, true)
+	}
+	s.apply(half, 4, true)
+	w.verify(s.captureNow(), "a capture, compared with the machine")
+	s.sameFuture(w.fresh(half), "with and without captures")
+}
+
+// captureIsIsolated writes a capture after later calls of Apply, and then one during them. The
+// second part finds data races if the test runs with the race detector. It comes last because
+// it ends the process if the capture shares a map with the machine.
+func (w *harness) captureIsIsolated() {
+	for _, when := range []string{"after", "during"} {
+		s, begin := w.fresh(half), make(chan struct{})
+		wait := s.capture(begin)
+		if when == "during" {
+			close(begin)
+		}
+		s.apply(lastIndex, 1, true)
+		if when == "after" {
+			close(begin)
+		}
+		w.verify(wait(), fmt.Sprintf("a capture that was written %s later calls of Apply "+
+			"(it probably shares a map, a slice or a pointer with the machine)", when))
+	}
+}

@@ -1,0 +1,210 @@
+package mustertest
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+)
+
+// trace is what one machine showed while it applied the test log.
+type trace struct {
+	results []string
+	points  []point
+}
+
+// point is the state of a machine at one index.
+type point struct {
+	index uint64
+	state string // from describe
+	dir   string // a checkpoint, if describe can't see the state
+}
+
+// traceIndexes are the indexes at which a trace holds the state. There are several, because a
+// later command may overwrite a difference.
+var traceIndexes = []uint64{firstIndex + 2, half, lastIndex}
+
+// record applies the test log to n new machines in turn, as the members of a cluster do.
+func (w *harness) record(n int, advance func(s *subject, through uint64)) []trace {
+	machines, traces := make([]*subject, n), make([]trace, n)
+	for i := range machines {
+		machines[i] = w.fresh(0)
+	}
+	for _, index := range traceIndexes {
+		for i, s := range machines {
+			advance(s, index)
+			traces[i].results = s.results
+			traces[i].points = append(traces[i].points, s.point())
+		}
+	}
+	for _, s := range machines {
+		s.stop()
+	}
+	return traces
+}
+
+// withCommands applies the test log up to an index, in one call.
+func withCommands(s *subject, through uint64) { s.apply(through, lastIndex, true) }
+
+// withoutCommands advances a machine to an index, as if the log held no commands.
+func withoutCommands(s *subject, through uint64) { s.applyEntries(through, nil) }
+
+// point returns the current state of the machine.
+func (s *subject) point() point {
+	p := point{index: s.through, state: s.describe()}
+	if p.state == "" {
+		p.dir = s.checkpoint()
+	}
+	return p
+}
+
+// saved summarises the checkpoints of a trace.
+func (t trace) saved() (all []saved) {
+	for _, p := range t.points {
+		if p.dir != "" {
+			all = append(all, mustReadSaved(p.dir))
+		}
+	}
+	return all
+}
+
+func mustReadSaved(dir string) saved {
+	s, err := readSaved(dir)
+	check(err, "read the checkpoint")
+	return s
+}
+
+// sameBytes reports whether the checkpoints of two traces consist of the same bytes, in any order.
+func sameBytes(a, b trace) bool {
+	return slices.EqualFunc(a.saved(), b.saved(), func(x, y saved) bool { return x.counts == y.counts })
+}
+
+// difference describes the first difference between two traces, or returns "". It doesn't
+// compare the checkpoints of a machine on disk.
+func (w *harness) difference(a, b trace) string {
+	for i, x := range a.results {
+		if x != b.results[i] {
+			return fmt.Sprintf("the results differ:\n%s\n%s", x, b.results[i])
+		}
+	}
+	for i, x := range a.points {
+		y := b.points[i]
+		if x.state != y.state {
+			return fmt.Sprintf("the states at index %d differ:\n%s\n%s", x.index, x.state, y.state)
+		}
+		if x.dir != "" && mustReadSaved(x.dir).inMemory && w.checkpointsDiffer(x.dir, y.dir, x.index) {
+			return differentCheckpoints
+		}
+	}
+	return ""
+}
+
+const differentCheckpoints = "the checkpoints hold different data (set MachineTest.State if that data is not part of the state)"
+
+// repeatable applies the same commands to many machines, because two machines often iterate over
+// a small map in the same order.
+func (w *harness) repeatable() {
+	// A machine that is slow to open gets fewer runs.
+	const minRuns, diskLimit, memoryLimit = 16, 2 * time.Second, 20 * time.Second
+	limit := diskLimit
+	if s := w.fresh(0); memoryType(s.Machine) != nil {
+		limit = memoryLimit
+	}
+	empty := w.record(1, withoutCommands)[0]
+	first := w.record(1, withCommands)[0]
+	for runs, begun := 0, time.Now(); runs < samples && (runs < minRuns || time.Since(begun) < limit); runs += 2 {
+		w.scratch(func() {
+			for _, t := range w.record(2, withCommands) {
+				diff := w.difference(first, t)
+				if diff == "" && w.textsDiffer(first, t, empty) {
+					diff = differentCheckpoints
+				}
+				if diff != "" {
+					fail("two machines applied the same commands, but %s\nApply probably depends on the iteration order of a map, "+
+						"on random numbers, on the clock, or on a global variable such as a counter. Sort the keys of the map, "+
+						"and put random numbers and the time into the command.", diff)
+				}
+			}
+		})
+	}
+}
+
+// textsDiffer reports whether the checkpoints of a machine on disk show that two traces have
+// different states. Only text files can show that: the layout of a database varies by itself.
+// empty is a trace without commands that was recorded before a.
+func (w *harness) textsDiffer(a, b, empty trace) bool {
+	if slices.ContainsFunc(a.saved(), func(s saved) bool { return s.inMemory || !s.text }) || sameBytes(a, b) {
+		return false
+	}
+	differ := false
+	for i, x := range a.points {
+		differ = differ || w.checkpointsDiffer(x.dir, b.points[i].dir, x.index)
+	}
+	// The files may hold an ID of the machine, or the time of the last write.
+	return differ && sameBytes(empty, w.record(1, withoutCommands)[0])
+}
+
+// reloaded is a closed machine that has restored a checkpoint and written it again.
+type reloaded struct {
+	*subject
+	saved
+	next string // the checkpoint to restore next
+}
+
+func (w *harness) reload(dir string, index uint64) reloaded {
+	s := w.fresh(0)
+	check(s.Restore(dir, index), "Restore")
+	if mustReadSaved(dir).inMemory {
+		dir = s.checkpoint()
+		s.stop()
+		return reloaded{s, mustReadSaved(dir), dir}
+	}
+	s.applyEntries(index+1, nil) // so that the machine writes its files, instead of only copying them
+	r := reloaded{s, mustReadSaved(s.checkpoint()), dir}
+	s.stop()
+	return r
+}
+
+// equalities are the ways to compare reloaded machines. Each fails for some correct machines.
+var equalities = []func(a, b reloaded) bool{
+	func(a, b reloaded) bool { return !a.inMemory || a.exact == b.exact },
+	func(a, b reloaded) bool { return a.counts == b.counts },
+	func(a, b reloaded) bool {
+		// A machine with channels may have goroutines that write to it.
+		t := memoryType(a.Machine)
+		return t == nil || containsType(t, isChan) || reflect.DeepEqual(a.Machine, b.Machine)
+	},
+}
+
+// variation names an equality that has failed for equal states at an index.
+type variation struct {
+	index    uint64
+	equality int
+}
+
+// checkpointsDiffer reports whether two checkpoints at an index hold different states. They do if
+// they differ by an equality that holds whenever one checkpoint is restored and written again.
+func (w *harness) checkpointsDiffer(a, b string, index uint64) (differ bool) {
+	if mustReadSaved(a).exact == mustReadSaved(b).exact {
+		return false
+	}
+	w.scratch(func() {
+		firstA, firstB := w.reload(a, index), w.reload(b, index)
+		var usable []int
+		for k, equal := range equalities {
+			if !w.varies[variation{index, k}] && !equal(firstA, firstB) {
+				usable = append(usable, k)
+			}
+		}
+		x, y := firstA, firstB
+		for i := 0; i < samples && len(usable) > 0; i++ {
+			x, y = w.reload(x.next, index), w.reload(y.next, index)
+			usable = slices.DeleteFunc(usable, func(k int) bool {
+				w.varies[variation{index, k}] = !equalities[k](firstA, x) || !equalities[k](firstB, y)
+				return w.varies[variation{index, k}]
+			})
+		}
+		differ = len(usable) > 0
+	})
+	return differ
+}
