@@ -1,0 +1,183 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"syscall"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/musterhq/muster/statemachine"
+)
+
+const (
+	dbFile       = "store.db"
+	restoredFile = "restored.db" // becomes dbFile when it is complete
+
+	// mapBytes is the address space for the file; it uses no memory. To map more, bbolt has to wait
+	// for all read transactions, so Apply would stop until a snapshot is written.
+	mapBytes = min(64<<30, math.MaxInt/4)
+
+	// syncBytes is how much of a file is written between two syncs. On many file systems a sync of
+	// the Raft log waits for the sync of another file, so no single sync may take long.
+	syncBytes = 4 << 20
+)
+
+// openDB opens or creates a database, and reads all of it. If the error is ErrDamaged, the node
+// moves the file aside, and rebuilds the state from a snapshot and the log.
+func openDB(name string) (db *bolt.DB, h header, err error) {
+	err = catchDamage(func() (err error) {
+		db, err = bolt.Open(name, 0o600, &bolt.Options{InitialMmapSize: mapBytes, Timeout: time.Second})
+		if _, system := errors.AsType[syscall.Errno](err); system || errors.Is(err, bolterrors.ErrTimeout) {
+			return err
+		} else if err != nil {
+			return fmt.Errorf("%w: %w", statemachine.ErrDamaged, err)
+		}
+		db.AllocSize = 1 << 20 // the file grows in steps of this size
+		empty := false
+		err = db.View(func(tx *bolt.Tx) (err error) {
+			if first, _ := tx.Cursor().First(); first == nil {
+				empty = true
+			} else if h, err = verify(context.Background(), tx); err != nil {
+				return err
+			}
+			return checkPages(tx)
+		})
+		if err == nil && empty {
+			err = db.Update(createBuckets)
+		}
+		return err
+	})
+	if err == nil {
+		return db, h, nil
+	}
+	if db != nil {
+		err = errors.Join(err, db.Close())
+	}
+	return nil, header{}, fmt.Errorf("open %s: %w", name, err)
+}
+
+func createBuckets(tx *bolt.Tx) error {
+	if _, err := tx.CreateBucket(dataBucket); err != nil {
+		return err
+	}
+	b, err := tx.CreateBucket(headerBucket)
+	if err != nil {
+		return err
+	}
+	return b.Put(headerKey, header{}.encode())
+}
+
+// verify compares the data with the hash in the header, because bbolt has no checksums of its own
+// for keys and values.
+func verify(ctx context.Context, tx *bolt.Tx) (h header, err error) {
+	err = catchDamage(func() (err error) {
+		if h, err = readHeader(tx); err != nil {
+			return err
+		}
+		var sum uint64
+		data := tx.Bucket(dataBucket)
+		err = data.ForEach(func(key, _ []byte) error {
+			sum += hashPair(key, data.Get(key)) // Get also reads the keys in the inner pages of the tree
+			return ctx.Err()
+		})
+		if err == nil && sum != h.hash {
+			err = fmt.Errorf("%w: the data has the hash %016x, want %016x", statemachine.ErrDamaged, sum, h.hash)
+		}
+		return err
+	})
+	return h, err
+}
+
+// checkPages checks that each page is either in use or in the list of free pages.
+func checkPages(tx *bolt.Tx) (err error) {
+	// Check would run out of memory on a page that claims to be huge.
+	pages := int(tx.Size() / int64(tx.DB().Info().PageSize))
+	for id := 0; id < pages; id++ {
+		page, err := tx.Page(id)
+		if err != nil {
+			return err
+		}
+		if page.Type != "free" {
+			if id += page.OverflowCount; id >= pages {
+				return fmt.Errorf("%w: page %d extends beyond the end of the file", statemachine.ErrDamaged, page.ID)
+			}
+		}
+	}
+	for cause := range tx.Check(bolt.WithKVStringer(lengths{})) {
+		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, cause)
+	}
+	return err
+}
+
+// lengths describes keys and values without reading them. A damaged key may extend beyond the end
+// of the file, and Check has its own goroutine, which catchDamage doesn't protect.
+type lengths struct{}
+
+func (lengths) KeyToString(b []byte) string   { return fmt.Sprint(len(b), " bytes") }
+func (lengths) ValueToString(b []byte) string { return fmt.Sprint(len(b), " bytes") }
+
+// catchDamage calls f. On a damaged page bbolt panics or reads beyond the end of the file;
+// catchDamage returns ErrDamaged instead.
+func catchDamage(f func() error) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%w: %v", statemachine.ErrDamaged, p)
+		}
+	}()
+	return f()
+}
+
+// writeFile writes content to a file and syncs it. It gives up when ctx ends.
+func writeFile(ctx context.Context, name string, content io.WriterTo) error {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	w := &syncingWriter{ctx: ctx, file: f}
+	if _, err = content.WriteTo(w); err == nil {
+		err = f.Sync()
+	} else if w.err != nil {
+		err = w.err // bbolt doesn't wrap all errors, and the node must recognise a full disk
+	}
+	return errors.Join(err, f.Close())
+}
+
+// syncingWriter syncs its file after every syncBytes.
+type syncingWriter struct {
+	ctx      context.Context
+	file     *os.File
+	unsynced int
+	err      error // of the last Write
+}
+
+func (w *syncingWriter) Write(p []byte) (n int, err error) {
+	if w.err = w.ctx.Err(); w.err == nil {
+		n, w.err = w.file.Write(p)
+	}
+	if w.unsynced += n; w.err == nil && w.unsynced >= syncBytes {
+		w.unsynced, w.err = 0, w.file.Sync()
+	}
+	return n, w.err
+}
+
+// rename renames a file within its directory, and makes the new name durable.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
