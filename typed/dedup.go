@@ -140,16 +140,21 @@ func (t *keyTable) find(key keyHash) (record keyRecord, stored []byte, ok bool) 
 		return record, nil, false
 	}
 	i := int(position - t.removed)
+	return t.records[i], t.outcome(i), true
+}
+
+// outcome returns the stored outcome of record i, or nil if it was dropped.
+func (t *keyTable) outcome(i int) []byte {
 	if j := i - (len(t.records) - len(t.outcomes)); j >= 0 {
-		stored = t.outcomes[j]
+		return t.outcomes[j]
 	}
-	return t.records[i], stored, true
+	return nil
 }
 
 // expire removes the keys that are older than window at the replicated time now.
 func (t *keyTable) expire(now int64, window time.Duration) {
-	// A key is kept for two steps more than the window. One step is for a clock that jumps forward.
-	// The other is for a key that was added while the replicated time was behind.
+	// A key is kept for two steps more than the window, because a clock that jumps forward adds a
+	// step in which no time has passed.
 	maxStep := uint64(window / 8)
 	t.elapsed += min(uint64(now-t.lastTime), maxStep)
 	t.lastTime = now

@@ -60,7 +60,10 @@
 // older member remains. To change what an existing command does, test [Info.Version].
 //
 // A new version may add fields to all three types. Older members ignore such a field while it is
-// zero or empty. A member stops, and continues after an upgrade, if a command or a snapshot needs a
-// later version or has an unknown field that is not empty; see also [ErrUnknownCommand]. Never
-// remove or rename a field of a command, because the log is applied again after a restart.
+// empty: while its JSON has no other values than null, false, 0, "" and the zero time. Tag a field
+// omitzero if its zero value is encoded differently. A member stops, and continues after an upgrade,
+// if a command or a snapshot needs a later version or has an unknown field that is not empty; see
+// also [ErrUnknownCommand]. Other encodings than JSON must refuse unknown data themselves.
+//
+// Never remove or rename a field of a command, because the log is applied again after a restart.
 package typed

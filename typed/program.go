@@ -111,6 +111,11 @@ func (p *program[S, C, R]) stored(o outcome[R]) []byte {
 	if !o.isValue {
 		return o.stored
 	}
+	defer func() { // a panic would end all members, at every start
+		if cause := recover(); cause != nil {
+			p.opt.Logger.Error("encoding the result of a command panicked", "panic", cause)
+		}
+	}()
 	data, err := p.results.encode(new(o.value))
 	if err != nil {
 		p.opt.Logger.Error("the result of a command can't be encoded", "error", err)

@@ -43,7 +43,8 @@ type Options struct {
 	Codec Codec
 
 	// KeyWindow is how long an idempotency key is remembered at least, unless MaxKeys newer keys
-	// arrive earlier. A clock that jumps forward doesn't shorten it. Default 24 hours.
+	// arrive earlier. A clock that jumps forward once or twice, by any amount, doesn't shorten it.
+	// Default 24 hours.
 	KeyWindow time.Duration
 	// MaxKeys is the maximum number of remembered keys. Each takes about 150 bytes of memory,
 	// whatever its length, and the size of its result. Default 100,000.

@@ -65,12 +65,8 @@ func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 	keys := &c.keys
 	write(appendUvarints(nil, keys.forgotten, keys.elapsed, uint64(keys.lastTime), uint64(len(keys.records))))
 	for i, k := range keys.records {
-		var stored []byte
-		if j := i - (len(keys.records) - len(keys.outcomes)); j >= 0 {
-			stored = keys.outcomes[j]
-		}
 		b := binary.BigEndian.AppendUint64(append(out.AvailableBuffer(), k.key[:]...), k.digest)
-		write(appendBytes(appendUvarints(b, k.seq, k.added), stored))
+		write(appendBytes(appendUvarints(b, k.seq, k.added), keys.outcome(i)))
 	}
 
 	write(appendUvarints(nil, uint64(len(state))))

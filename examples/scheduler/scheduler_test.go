@@ -125,20 +125,24 @@ func (c *testCluster) insist(ctx context.Context, request, key string) Job {
 		if code == http.StatusOK {
 			return job
 		}
-		time.Sleep(50 * time.Millisecond)
+		nextStep()
 	}
 	return Job{}
 }
 
 // work finishes jobs until ctx ends.
 func (c *testCluster) work(ctx context.Context, worker int) {
-	for job := (Job{}); ctx.Err() == nil; time.Sleep(step) {
+	for job := (Job{}); ctx.Err() == nil; nextStep() {
 		job = c.insist(ctx, fmt.Sprintf("POST /workers/w%d/done/%d", worker, job.ID), "")
 	}
 }
 
-// step is the time between two requests of a client or a worker.
-const step = 200 * time.Millisecond
+// nextStep waits between two requests. All callers continue at the same time, so that their
+// commands share a write to the log, which makes the test faster.
+func nextStep() {
+	const step = 200 * time.Millisecond
+	time.Sleep(time.Until(time.Now().Truncate(step).Add(step)))
+}
 
 // disturb causes one fault after another until done returns true, and at least three rounds of them.
 // In the second round it upgrades the members.
@@ -203,7 +207,7 @@ func TestTenThousandSubmissionsGiveTenThousandJobs(t *testing.T) {
 				for i := next.Add(1) - 1; i < submissions; i = next.Add(1) - 1 {
 					ids[i] = c.insist(ctx, fmt.Sprint("POST /jobs?task=", i), fmt.Sprint("key ", i)).ID
 					acknowledged.Add(1)
-					time.Sleep(step)
+					nextStep()
 				}
 			})
 		}
