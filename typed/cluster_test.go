@@ -11,12 +11,20 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	goleak.VerifyTestMain(m)
+}
 
 // list is a state that shows how often each command was applied.
 type list struct{ Items []string }
@@ -299,6 +307,23 @@ func TestCommandWaitsForTheLastUpgrade(t *testing.T) {
 			t.Errorf("versions %d and %d, want 2", a.Info.Version, b.Info.Version)
 		}
 		c.wantCount(ctx, "v2 early", 0)
+	})
+}
+
+func TestMemberWithADifferentStateIsNamed(t *testing.T) {
+	withCluster(t, typed.Options{}, func(ctx context.Context, c *listCluster) {
+		differs := func() bool { return slices.Contains(mustertest.Reasons(c.Leader(ctx).Why()), event.CodeStateDiffers) }
+		c.fill(ctx, "n1")
+		c.Restart("n2")
+		c.submit(ctx, "n2", "", "a")
+		time.Sleep(30 * time.Second)
+		if differs() {
+			t.Fatalf("equal states differ: %s", c.Describe())
+		}
+		c.on["n3"].ReadStale(func(l *list) { l.Items[0] = "changed against the rules" })
+		c.submit(ctx, "n1", "", "b")
+		c.Until(ctx, "the difference is noticed", differs)
+		c.Wipe("n3")
 	})
 }
 

@@ -19,12 +19,20 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/goleak"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 	"github.com/musterhq/muster/typed"
 )
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	goleak.VerifyTestMain(m)
+}
 
 var names = []string{"n1", "n2", "n3"}
 
