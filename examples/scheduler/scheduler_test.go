@@ -40,6 +40,8 @@ var names = []string{"n1", "n2", "n3"}
 type testCluster struct {
 	*mustertest.Cluster
 	installed atomic.Int32 // snapshots that members have received
+	toIsolate atomic.Value // name of a member that is isolated as soon as it could assign a job
+	isolated  atomic.Int32 // how often that has happened
 
 	mu       sync.Mutex
 	versions map[string]int
@@ -65,7 +67,7 @@ func newCluster(t *testing.T, version int) *testCluster {
 			}
 		},
 		Machine: func(name string) statemachine.Machine {
-			r, err := typed.New(c.apply(c.versions[name]), &typed.Options{AppVersion: c.versions[name]})
+			r, err := typed.New(c.apply(name, c.versions[name]), &typed.Options{AppVersion: c.versions[name]})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -93,7 +95,7 @@ func newCluster(t *testing.T, version int) *testCluster {
 }
 
 // apply returns the apply function of a version of the program. It records the terms of assignments.
-func (c *testCluster) apply(version int) func(*State, Command, typed.Info) (Job, error) {
+func (c *testCluster) apply(name string, version int) func(*State, Command, typed.Info) (Job, error) {
 	return func(s *State, command Command, info typed.Info) (Job, error) {
 		if version < 2 && command.Op == "cancel" {
 			return Job{}, typed.ErrUnknownCommand
@@ -103,7 +105,12 @@ func (c *testCluster) apply(version int) func(*State, Command, typed.Info) (Job,
 			c.terms[info.Seq] = command.Assign[0].Term
 			c.mu.Unlock()
 		}
-		return s.Apply(command, info)
+		job, err := s.Apply(command, info)
+		if c.toIsolate.Load() == name && len(s.plan(0)) > 0 && c.toIsolate.CompareAndSwap(name, "") {
+			c.Isolate(name)
+			c.isolated.Add(1)
+		}
+		return job, err
 	}
 }
 
@@ -156,10 +163,17 @@ func nextStep() {
 // In the second round it upgrades the members.
 func (c *testCluster) disturb(t *testing.T, done func() bool) {
 	ctx := t.Context()
+	follower := c.Others(c.Leader(ctx).Name)[0]
+	c.Crash(follower) // misses so much that it needs a snapshot
+	time.Sleep(3 * time.Second)
+	c.Start(follower)
+	c.Ready(ctx)
+
 	for round := 0; round < 3 || !done(); round++ {
-		// The leader loses its followers while it receives requests, and so decides from a stale state.
-		c.Isolate(c.Leader(ctx).Name)
+		// The leader submits an assignment that can't be committed before another member leads.
+		c.toIsolate.Store(c.Leader(ctx).Name)
 		time.Sleep(3 * time.Second)
+		c.toIsolate.Store("")
 		c.Heal()
 		time.Sleep(time.Second)
 
@@ -281,8 +295,8 @@ func (c *testCluster) checkTerms(t *testing.T) {
 			latest, leaders = term, leaders+1
 		}
 	}
-	if leaders < 6 {
-		t.Errorf("only %d leaders were seen", leaders)
+	if leaders < 5 || c.isolated.Load() == 0 {
+		t.Errorf("only %d leaders were seen, and %d were isolated", leaders, c.isolated.Load())
 	}
 	t.Logf("%d leaders, %d commands assign, %d snapshots received", leaders, len(c.terms), c.installed.Load())
 }
