@@ -162,6 +162,45 @@ func TestRetryAfterTheKeyWasForgottenIsNotApplied(t *testing.T) {
 	})
 }
 
+// The call begins while the cluster knows the key, so it must not apply the command again.
+func TestCallThatOutlastsItsKeyIsNotApplied(t *testing.T) {
+	withCluster(t, typed.Options{MaxKeys: 10}, func(ctx context.Context, c *listCluster) {
+		leader := c.Leader(ctx).Name
+		follower := c.Others(leader)[0]
+		first := c.submit(ctx, follower, "seen", "seen")
+		c.Isolate(follower)
+		c.submit(ctx, leader, "missed", "missed")
+		time.Sleep(5 * time.Second)
+		if again := c.submit(ctx, follower, "seen", "seen"); again.Info != first.Info {
+			t.Errorf("got %+v, want %+v", again, first)
+		}
+		var submitting sync.WaitGroup
+		submitting.Go(func() {
+			if _, err := c.on[follower].SubmitOnce(ctx, "missed", "missed"); !errors.Is(err, muster.ErrUnknownOutcome) {
+				t.Errorf("got %v, want an unknown outcome", err)
+			}
+		})
+		c.fill(ctx, leader)
+		time.Sleep(3 * time.Second)
+		c.Heal()
+		submitting.Wait()
+		c.wantCount(ctx, "missed", 1)
+	})
+}
+
+func TestSubmissionFromTheApplyFunctionFailsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r *typed.Replica[int, int, int]
+		r, _ = typed.New(func(*int, int, typed.Info) (int, error) { return r.SubmitOnce(t.Context(), "key", 0) }, nil)
+		c := mustertest.New(t, mustertest.Options{Founders: 1, Machine: func(string) statemachine.Machine { return r.Machine() }})
+		c.Start()
+		r.Attach(c.Member("n1").Node)
+		if _, err := r.Submit(t.Context(), 0); !errors.Is(err, muster.ErrInCallback) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
 func TestKeysSurviveSnapshotsAndRestarts(t *testing.T) {
 	withCluster(t, typed.Options{}, func(ctx context.Context, c *listCluster) {
 		first := c.submit(ctx, "n1", "a", "once")

@@ -32,8 +32,8 @@ type envelope struct {
 	version int   // application version that the cluster required at that time
 	time    int64 // that member's clock, in nanoseconds since 1970
 
-	// retryAfter is 0 unless the outcome of an earlier attempt is unknown. Then it is the lowest
-	// sequence number that such an attempt can have got.
+	// retryAfter is 0 unless this is a retry of a command that may have been applied. Then it is the
+	// lowest sequence number that the command can have got.
 	retryAfter uint64
 
 	session uint64 // see session

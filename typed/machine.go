@@ -24,6 +24,10 @@ type machine[S, C, R any] struct {
 	contents contents[S, R]
 	changed  atomic.Pointer[chan struct{}] // closed at the next change; nil if nobody waits
 
+	// keysMu is held in addition to change contents.keys. It is never held during a call of the
+	// application, so that a submission from there gets an error instead of a deadlock.
+	keysMu sync.Mutex
+
 	command     C // memory for the command that is being applied
 	warnedClock time.Time
 }
@@ -72,11 +76,11 @@ func (m *machine[S, C, R]) applyOnce(e *envelope) (response[R], error) {
 	m.advance(e)
 	forgotten := c.sessions.forgotten
 	if e.kind == kindKey {
+		m.keysMu.Lock()
 		c.keys.expire(c.time, e.window)
-		if record, stored, ok := c.keys.find(e.key); ok && record.digest != e.digest {
-			return response[R]{err: ErrKeyReused}, nil
-		} else if ok {
-			return response[R]{outcome: outcome[R]{stored: stored}}, nil
+		m.keysMu.Unlock()
+		if r, ok := m.findKey(e); ok {
+			return r, nil
 		}
 		forgotten = c.keys.forgotten
 	} else if last := c.sessions.last(e.session, e.slot); e.number == last.number {
@@ -105,12 +109,26 @@ func (m *machine[S, C, R]) applyOnce(e *envelope) (response[R], error) {
 	}
 	if e.kind == kindKey {
 		record := keyRecord{key: e.key, digest: e.digest, seq: c.seq, added: c.keys.elapsed}
-		c.keys.add(record, m.stored(r.outcome), e.maxKeys, m.opt.MaxResultBytes)
+		stored := m.stored(r.outcome)
+		m.keysMu.Lock()
+		c.keys.add(record, stored, e.maxKeys, m.opt.MaxResultBytes)
+		m.keysMu.Unlock()
 	} else {
 		c.sessions.add(e, c.seq, r.outcome)
 	}
 	m.publish()
 	return r, nil
+}
+
+// findKey returns the response to e if its key is known. Any goroutine may call it.
+func (m *machine[S, C, R]) findKey(e *envelope) (response[R], bool) {
+	m.keysMu.Lock()
+	defer m.keysMu.Unlock()
+	record, stored, ok := m.contents.keys.find(e.key)
+	if ok && record.digest != e.digest {
+		return response[R]{err: ErrKeyReused}, true
+	}
+	return response[R]{outcome: outcome[R]{stored: stored}}, ok
 }
 
 // maxClockSkew is the distance from the replicated time above which a member's clock is logged.
@@ -186,6 +204,8 @@ func (m *machine[S, C, R]) Load(r io.Reader) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.keysMu.Lock()
+	defer m.keysMu.Unlock()
 	m.contents = loaded
 	m.publish()
 	return nil

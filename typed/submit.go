@@ -113,11 +113,17 @@ func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error)
 	}
 }
 
-// propose proposes e until this member has applied it.
+// propose proposes e until this member has applied it, or a command with its key.
 func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (response[R], error) {
-	node, timeout, refusals := r.node.Load(), firstTimeout, 0
+	// Nothing before next is this command: it has not been proposed yet, and its key is not known.
+	next := r.machine.applied.Load() + 1
+	if e.kind == kindKey {
+		if response, ok := r.machine.findKey(e); ok {
+			return response, nil
+		}
+	}
+	node, timeout, refusals, unknown := r.node.Load(), firstTimeout, 0, false
 	for retries := 0; ; retries++ {
-		next := r.machine.applied.Load() + 1
 		e.time = time.Now().UnixNano()
 		result, timedOut, err := s.attempt(ctx, node, e.encode(), timeout)
 		if err == nil {
@@ -126,7 +132,8 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (r
 			}
 			return response[R]{}, fmt.Errorf("%w: the attached node has another state machine", muster.ErrUnknownOutcome)
 		}
-		if errors.Is(err, muster.ErrUnknownOutcome) && e.retryAfter == 0 {
+		unknown = unknown || errors.Is(err, muster.ErrUnknownOutcome)
+		if unknown || e.kind == kindKey { // another call with the key may be applied meanwhile
 			e.retryAfter = next
 		}
 		if timedOut && errors.Is(err, muster.ErrUnknownOutcome) {
@@ -142,7 +149,7 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (r
 		if (timedOut || isTemporary(err)) && refusals < maxRefusals && pause(ctx, retries) {
 			continue
 		}
-		if e.retryAfter != 0 && !errors.Is(err, muster.ErrUnknownOutcome) {
+		if unknown && !errors.Is(err, muster.ErrUnknownOutcome) {
 			// err is not wrapped, because it would say that the command was not applied.
 			err = fmt.Errorf("%w; the last retry failed: %s", muster.ErrUnknownOutcome, err.Error())
 		}
