@@ -2,8 +2,11 @@ package muster
 
 import (
 	"context"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/address"
@@ -78,6 +81,10 @@ func (d plainDiscovery) Find(ctx context.Context, self string, report func([]str
 // addressFaults calls fault for each invalid address in c. Call it before the addresses are
 // normalised by withPlainAddresses.
 func (c Config) addressFaults(fault func(string, ...any)) {
+	checkText(fault, "Config.Seeds", strings.Join(c.Seeds, ","), maxList)
+	checkText(fault, "Config.PeerListen", c.PeerListen, maxName)
+	checkText(fault, "Config.PeerAdvertise", c.PeerAdvertise, maxName)
+	checkText(fault, "Config.ClientAdvertise", c.ClientAdvertise, maxList)
 	seen := map[string]bool{}
 	for _, s := range address.List(strings.Join(c.Seeds, ",")) {
 		c.checkPeer(fault, "Config.Seeds:", s, true)
@@ -87,8 +94,14 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 		seen[c.plain(s)] = true
 	}
 	listen := address.List(c.PeerListen)
-	for _, a := range listen {
-		c.checkPeer(fault, "Config.PeerListen", a, false)
+	clear(seen)
+	for _, s := range listen {
+		a := c.checkPeer(fault, "Config.PeerListen", s, false)
+		c.checkHost(fault, "Config.PeerListen", a)
+		if seen[c.plain(s)] && !isPortZero(a.Port) {
+			fault("Config.PeerListen: %q is listed twice", s)
+		}
+		seen[c.plain(s)] = true
 	}
 	if len(listen) > 0 && c.PeerAdvertise == "" {
 		if a, err := address.Parse(listen[0]); err == nil && address.Unspecified(a.Host) {
@@ -97,38 +110,55 @@ func (c Config) addressFaults(fault func(string, ...any)) {
 		}
 	}
 	if c.PeerAdvertise != "" {
-		c.checkPeer(fault, "Config.PeerAdvertise", c.PeerAdvertise, true)
+		c.checkHost(fault, "Config.PeerAdvertise", c.checkPeer(fault, "Config.PeerAdvertise", c.PeerAdvertise, true))
 	}
 	for _, a := range addrs(c.ClientAdvertise) {
 		if !isSocket(a) {
 			checkAddr(fault, "Config.ClientAdvertise", a, true)
+		} else if _, path, _ := strings.Cut(a, "://"); path == "" {
+			fault("Config.ClientAdvertise %q: the path of the socket is missing", a)
 		}
 	}
 }
 
+// checkHost calls fault if the host of a has a character that no host name has, as "*" and
+// "$(HOST)" do. A program with its own Network may use any name.
+func (c Config) checkHost(fault func(string, ...any), what string, a address.Address) {
+	invalid := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_", r)
+	}
+	if _, err := netip.ParseAddr(a.Host); err != nil && c.Network == nil && strings.ContainsFunc(a.Host, invalid) {
+		fault("%s: %q is neither a host name nor an IP address", what, a.Host)
+	}
+}
+
+// isPortZero reports whether port is the number 0, with which a listener gets any free port.
+func isPortZero(port string) bool { return strings.Trim(port, "0") == "" }
+
 // checkPeer is like checkAddr for a peer address. It also calls fault if the scheme of s,
 // http or https, contradicts c.PeerTLS.
-func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable bool) {
-	secure := c.PeerTLS.on()
-	switch a := checkAddr(fault, what, s, reachable); {
+func (c Config) checkPeer(fault func(string, ...any), what, s string, reachable bool) address.Address {
+	a, secure := checkAddr(fault, what, s, reachable), c.PeerTLS.on()
+	switch {
 	case a.Scheme == "https" && !secure:
 		fault("%s %q: without Config.PeerTLS members speak no TLS; set it, or leave https:// out", what, s)
 	case a.Scheme == "http" && secure:
 		fault("%s %q: with Config.PeerTLS members speak TLS; leave http:// out", what, s)
 	}
+	return a
 }
 
 // checkAddr parses the address s and calls fault if s is invalid. The parameter what names
-// the setting in the message. If reachable is true, an unspecified host and port 0 are
-// invalid too.
+// the setting in the message. If reachable is true, an unspecified or multicast host and
+// port 0 are invalid too.
 func checkAddr(fault func(string, ...any), what, s string, reachable bool) address.Address {
 	a, err := address.Parse(s)
 	switch {
 	case err != nil:
 		fault("%s %q %w", what, s, err)
-	case reachable && address.Unspecified(a.Host):
+	case reachable && (address.Unspecified(a.Host) || net.ParseIP(a.Host).IsMulticast()):
 		fault("%s %q: others can't reach %q; use an address that they can reach", what, s, a.Host)
-	case reachable && a.Port == "0":
+	case reachable && isPortZero(a.Port):
 		fault("%s %q: others can't reach port 0", what, s)
 	}
 	return a

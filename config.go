@@ -3,13 +3,9 @@ package muster
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,7 +18,8 @@ import (
 // Config is the configuration of a node. The zero value of a field means the stated default.
 // Start doesn't modify it.
 type Config struct {
-	// Name is the name of the member, unique in the cluster. Default: the host name.
+	// Name is the name of the member, unique in the cluster. Like Cluster and Zone, it is UTF-8 of
+	// at most 1024 bytes. Default: the host name.
 	Name string
 	// DataDir is the data directory. No other node may use it or a copy of it. Required.
 	DataDir string
@@ -78,11 +75,12 @@ type Config struct {
 	// JoinOnly joins a cluster and never founds one.
 	JoinOnly bool
 
-	// HeartbeatInterval is the time between two heartbeats of the leader. Default 100 ms.
+	// HeartbeatInterval is the time between two heartbeats of the leader, from 1 ms to 1 hour.
+	// Default 100 ms.
 	HeartbeatInterval time.Duration
 	// ElectionTimeout is Raft's election timeout. It must be at least five heartbeat
-	// intervals. Default: ten heartbeat intervals. A leader whose process has ended is
-	// replaced after about a sixth of it.
+	// intervals, and at most 24 hours. Default: ten heartbeat intervals. A leader whose process
+	// has ended is replaced after about a sixth of it.
 	ElectionTimeout time.Duration
 
 	// Policy is the policy of the cluster while this node leads. Settings that were changed
@@ -90,7 +88,8 @@ type Config struct {
 	Policy cluster.Policy
 
 	// Features lists the features that this version of the program supports; see
-	// [Node.Require]. A later version must list them too.
+	// [Node.Require]. A later version must list them too. Names that begin with "muster/" are
+	// reserved.
 	Features cluster.Features
 	// AppVersion is the application version of this program: the highest version of its
 	// commands and snapshots that it supports. The program must support all lower versions
@@ -108,15 +107,18 @@ type Config struct {
 	// instead, unless the state machine is [statemachine.Sized]. The members take their
 	// snapshots at different times.
 	SnapshotLogBytes int64
-	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent. Default: no limit.
+	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 1024.
+	// Default: no limit.
 	SnapshotSendBytesPerSecond int64
 	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
 	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
 	ScrubInterval time.Duration
-	// MaxCommandBytes is the maximum size of a command. Default 4 MiB; at most 32 MiB.
+	// MaxCommandBytes is the maximum size of a command, at most 32 MiB. Default 4 MiB, or what
+	// fits in MaxPendingBytes if that is less.
 	MaxCommandBytes int
-	// MaxPendingBytes limits the total size of this member's pending proposals. Above the
-	// limit, callers get ErrOverloaded. Default 256 MiB.
+	// MaxPendingBytes limits the total size of this member's pending proposals, each of which
+	// counts as 64 bytes more than its command. Above the limit, callers get ErrOverloaded. It
+	// must be at least MaxCommandBytes. Default 256 MiB.
 	MaxPendingBytes int64
 
 	// PeerTLS configures TLS between members. Either all members use it, or none.
@@ -188,6 +190,9 @@ func (c Config) tokens() (out [][]byte) {
 	return out
 }
 
+// proposalOverhead is the size that package node adds to that of a pending command.
+const proposalOverhead = 64
+
 // withDefaults returns a copy of c with all defaults filled in.
 func (c Config) withDefaults() Config {
 	c = c.withPlainAddresses()
@@ -197,8 +202,11 @@ func (c Config) withDefaults() Config {
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 10*c.HeartbeatInterval)
 	c.SnapshotLogBytes = cmp.Or(c.SnapshotLogBytes, 64<<20)
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, time.Minute)
-	c.MaxCommandBytes = cmp.Or(c.MaxCommandBytes, 4<<20)
+	// Every command that is not too large must fit in MaxPendingBytes. Otherwise its caller would
+	// get ErrOverloaded, and try again for ever.
 	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, 256<<20)
+	c.MaxCommandBytes = cmp.Or(c.MaxCommandBytes, int(min(4<<20, c.MaxPendingBytes-proposalOverhead)))
+	c.MaxPendingBytes = max(c.MaxPendingBytes, int64(c.MaxCommandBytes)+proposalOverhead)
 	if c.Network == nil {
 		c.Network = transport.TCP{}
 	}
@@ -209,132 +217,4 @@ func (c Config) withDefaults() Config {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return c
-}
-
-// Validate returns an [ErrConfig] that lists all faults of the configuration, or nil. It
-// requires a way to found or join a cluster, such as Seeds or Single. Start is less strict:
-// it needs no such setting if the data directory already belongs to a member.
-func (c Config) Validate() error {
-	faults := c.faults()
-	if c.withPlainAddresses().noStartMode() {
-		faults = append(faults, errNoWay)
-	}
-	return configError(faults)
-}
-
-// noStartMode reports whether the configuration doesn't say how to found or join a cluster.
-func (c Config) noStartMode() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
-
-var errNoWay = errors.New(`the configuration doesn't say how to found or join a cluster; choose one of
-  Config.Seeds, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
-  Config.Expect 3 and Config.Seeds: found a cluster of any three nodes that meet through the seeds, or join theirs
-  Config.Expect 3 and Config.Discovery: the same, with nodes that DNS, a file or multicast finds
-  Config.Single: found a cluster of one, at once; others can join it
-  Config.JoinOnly and Config.Seeds: join the cluster that these nodes are in, never found one`)
-
-func configError(faults []error) error {
-	if len(faults) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: %w", ErrConfig, errors.Join(faults...))
-}
-
-// faults returns all mistakes in c. The texts name each field as Config.Field, which the muster
-// command replaces by its flag.
-func (c Config) faults() []error {
-	written := c
-	c = c.withDefaults()
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	if c.DataDir == "" {
-		fault("no data directory: set Config.DataDir")
-	}
-	if c.Name == "" {
-		fault("no name: set Config.Name")
-	}
-	if c.Single && len(c.Seeds) > 0 {
-		fault("both Config.Single and Config.Seeds: the first founds a cluster of one node, the second one of several; choose one")
-	}
-	if c.Single && c.JoinOnly {
-		fault("both Config.Single and Config.JoinOnly: a node either founds or joins; choose one")
-	}
-	if c.JoinOnly && len(c.Seeds) == 0 && len(c.Discovery) == 0 {
-		fault("Config.JoinOnly without Config.Seeds: set the addresses of members, or set Config.Discovery to find them")
-	}
-	if len(c.Discovery) > 0 && c.Expect == 0 && !c.JoinOnly && !c.Single {
-		fault("Config.Discovery without Config.Expect or Config.JoinOnly: set the number of founders, or let this node only join")
-	}
-	if slices.Contains(c.Discovery, nil) {
-		fault("Config.Discovery contains a nil provider")
-	}
-	c.checkExpect(fault)
-	if c.PinFile != "" && within(c.DataDir, c.PinFile) {
-		fault("Config.PinFile %q is inside the data directory: it would be lost with it", c.PinFile)
-	}
-	written.addressFaults(fault)
-	if c.HeartbeatInterval < time.Millisecond {
-		fault("Config.HeartbeatInterval %v: at least 1ms", c.HeartbeatInterval)
-	}
-	if c.ElectionTimeout < 5*c.HeartbeatInterval {
-		fault("Config.ElectionTimeout %v: at least five heartbeats (%v)", c.ElectionTimeout, 5*c.HeartbeatInterval)
-	}
-	if err := c.Policy.Validate(); err != nil {
-		fault("Config.Policy: %w", err)
-	}
-	if c.Policy.Paused != "" {
-		fault("Config.Policy: paused can't be configured; use Node.SetPolicy when the cluster runs")
-	}
-	if c.AppVersion < 0 {
-		fault("Config.AppVersion %d: want 0 or more", c.AppVersion)
-	}
-	c.PeerTLS.faults(fault)
-	for i, token := range c.tokens() {
-		if len(token) < minToken {
-			fault("Config.JoinToken: line %d has %d bytes; a token must have at least %d random bytes", i+1, len(token), minToken)
-		}
-	}
-	if c.JoinToken != "" && len(c.tokens()) == 0 {
-		fault("Config.JoinToken is blank")
-	}
-	if c.MaxCommandBytes < 1 || c.MaxCommandBytes > 32<<20 {
-		fault("Config.MaxCommandBytes %d: want 1 byte to 32 MiB", c.MaxCommandBytes)
-	}
-	return faults
-}
-
-const (
-	// maxExpect is the maximum of Expect. A node must be able to know twice as many nodes, and
-	// package formation limits how many it remembers.
-	maxExpect = 32
-	// minToken is the minimum length of a token in bytes. Somebody who has recorded the traffic
-	// can try out short ones.
-	minToken = 16
-)
-
-func (c Config) checkExpect(fault func(string, ...any)) {
-	switch {
-	case c.Expect == 0:
-		return
-	case c.Expect == 1:
-		fault("Config.Expect 1: to found a cluster of one node, use Config.Single")
-	case c.Expect < 0 || c.Expect > maxExpect:
-		fault("Config.Expect %d: want the number of founders, 2 to %d; more nodes than that can join", c.Expect, maxExpect)
-	}
-	if c.Single {
-		fault("both Config.Expect and Config.Single: a node founds either with others or alone; choose one")
-	}
-	if c.JoinOnly {
-		fault("both Config.Expect and Config.JoinOnly: a node either founds or joins; choose one")
-	}
-	if len(c.Seeds) == 0 && len(c.Discovery) == 0 {
-		fault("Config.Expect without Config.Seeds: set the address of at least one other node, or set Config.Discovery to find some")
-	}
-}
-
-// within reports whether the path of a file is inside a directory.
-func within(dir, file string) bool {
-	dir, err1 := filepath.Abs(dir)
-	file, err2 := filepath.Abs(file)
-	rel, err3 := filepath.Rel(dir, file)
-	return err1 == nil && err2 == nil && err3 == nil && filepath.IsLocal(rel)
 }

@@ -3,6 +3,7 @@ package muster
 import (
 	"crypto/x509"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/network/certs"
@@ -76,6 +77,9 @@ func (p PeerTLS) faults(fault func(string, ...any)) {
 	const peerFiles = "Config.PeerTLS.CertFile, Config.PeerTLS.KeyFile and Config.PeerTLS.CAFile"
 	if len(p.AllowedCNs) > 0 && len(p.AllowedHostnames) > 0 {
 		fault("both Config.PeerTLS.AllowedCNs and Config.PeerTLS.AllowedHostnames: choose one")
+	}
+	if len(p.AllowedHostnames) > 0 && strings.TrimSpace(strings.Join(p.AllowedHostnames, "")) == "" {
+		fault("Config.PeerTLS.AllowedHostnames has only empty names, so no member would be accepted")
 	}
 	if p.Source != nil {
 		if p.Auto || p.port().Files != (certs.Files{}) {

@@ -79,6 +79,8 @@ func (opt RestoreOptions) check(dir string) (recovery.RestoreOptions, error) {
 			fault("this machine has no host name; set RestoreOptions.Name: %w", err)
 		}
 	}
+	checkText(fault, "RestoreOptions.Name", out.Name, maxName)
+	checkText(fault, "RestoreOptions.Cluster", out.Cluster, maxName)
 	for _, seed := range out.Seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
 			fault("RestoreOptions.Seeds: %w", err)

@@ -1,0 +1,265 @@
+package muster
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/discovery"
+)
+
+// Validate returns an [ErrConfig] that lists all faults of the configuration, or nil. It
+// requires a way to found or join a cluster, such as Seeds or Single. Start is less strict:
+// it needs no such setting if the data directory already belongs to a member.
+//
+// Validate changes nothing and doesn't use the network. So Start can still fail, for example
+// because a port is in use or a file of PeerTLS can't be read.
+func (c Config) Validate() error {
+	faults := c.faults()
+	if c.withPlainAddresses().noStartMode() {
+		faults = append(faults, errNoWay)
+	}
+	return configError(faults)
+}
+
+// noStartMode reports whether the configuration doesn't say how to found or join a cluster.
+func (c Config) noStartMode() bool { return !c.Single && len(c.Seeds) == 0 && len(c.Discovery) == 0 }
+
+var errNoWay = errors.New(`the configuration doesn't say how to found or join a cluster; choose one of
+  Config.Seeds, such as a:2380,b:2380,c:2380: found a cluster together with these nodes, or join the one they are in
+  Config.Expect 3 and Config.Seeds: found a cluster of any three nodes that meet through the seeds, or join theirs
+  Config.Expect 3 and Config.Discovery: the same, with nodes that DNS, a file or multicast finds
+  Config.Single: found a cluster of one, at once; others can join it
+  Config.JoinOnly and Config.Seeds: join the cluster that these nodes are in, never found one`)
+
+func configError(faults []error) error {
+	if len(faults) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrConfig, errors.Join(faults...))
+}
+
+// faults returns all mistakes in c. The texts name each field as Config.Field, which the muster
+// command replaces by its flag.
+func (c Config) faults() []error {
+	written := c
+	c = c.withDefaults()
+	var faults []error
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	c.checkPaths(fault)
+	c.checkNames(fault)
+	c.checkStartMode(fault)
+	c.checkExpect(fault)
+	written.addressFaults(fault)
+	c.checkDurations(fault)
+	written.checkSizes(fault)
+	if err := c.Policy.Validate(); err != nil {
+		fault("Config.Policy: %w", err)
+	}
+	if c.Policy.Paused != "" {
+		fault("Config.Policy: paused can't be configured; use Node.SetPolicy when the cluster runs")
+	}
+	c.checkFeatures(fault)
+	c.PeerTLS.faults(fault)
+	for i, token := range c.tokens() {
+		if len(token) < minToken {
+			fault("Config.JoinToken: line %d has %d bytes; a token must have at least %d random bytes", i+1, len(token), minToken)
+		}
+	}
+	if c.JoinToken != "" && len(c.tokens()) == 0 {
+		fault("Config.JoinToken is blank")
+	}
+	if slices.ContainsFunc(written.Discovery, func(p discovery.Provider) bool { return p == nil || isNilPointer(p) }) {
+		fault("Config.Discovery contains a nil provider")
+	}
+	if isNilPointer(c.Network) {
+		fault("Config.Network is a nil %T; leave it unset for TCP", c.Network)
+	}
+	if c.Logger.Handler() == nil {
+		fault("Config.Logger has no handler; create it with slog.New")
+	}
+	return faults
+}
+
+const (
+	// maxExpect is the maximum of Expect. A node must be able to know twice as many nodes, and
+	// package formation limits how many it remembers.
+	maxExpect = 32
+	// minToken is the minimum length of a token in bytes. Somebody who has recorded the traffic
+	// can try out short ones.
+	minToken = 16
+	// maxName and maxList are the maximum lengths in bytes of a name or an address, and of a list
+	// of them. Those of all members together must fit in one message and in a snapshot's manifest.
+	maxName = 1 << 10
+	maxList = 64 << 10
+	// maxHeartbeat and maxElectionTimeout keep the multiples of these durations from overflowing.
+	maxHeartbeat       = time.Hour
+	maxElectionTimeout = 24 * time.Hour
+	// minSendRate is the minimum of SnapshotSendBytesPerSecond. A receiver gives up if the next KiB
+	// of a snapshot takes too long, and several receivers share the rate.
+	minSendRate = 1 << 10
+)
+
+func (c Config) checkPaths(fault func(string, ...any)) {
+	switch info, err := os.Stat(c.DataDir); {
+	case c.DataDir == "":
+		fault("no data directory: set Config.DataDir")
+	case err == nil && !info.IsDir():
+		fault("Config.DataDir %q is a file; choose a directory", c.DataDir)
+	case pathFault(err) != "":
+		fault("Config.DataDir %.200q: %s", c.DataDir, pathFault(err))
+	}
+	switch info, err := os.Stat(c.PinFile); {
+	case c.PinFile == "":
+	case within(c.DataDir, c.PinFile):
+		fault("Config.PinFile %q is inside the data directory: it would be lost with it", c.PinFile)
+	case err == nil && info.IsDir():
+		fault("Config.PinFile %q is a directory; name a file in it", c.PinFile)
+	case pathFault(err) != "":
+		fault("Config.PinFile %.200q: %s", c.PinFile, pathFault(err))
+	}
+}
+
+// pathFault explains an error of os.Stat that means that nothing can be created at the path. It
+// returns "" for other errors.
+func pathFault(err error) string {
+	switch {
+	case errors.Is(err, os.ErrNotExist): // on Windows, that includes ENOTDIR
+		return ""
+	case errors.Is(err, syscall.ENOTDIR):
+		return "a part of the path is a file"
+	case errors.Is(err, syscall.ENAMETOOLONG), errors.Is(err, syscall.EINVAL):
+		return "the file system does not accept this path"
+	}
+	return ""
+}
+
+func (c Config) checkNames(fault func(string, ...any)) {
+	if c.Name == "" {
+		fault("no name: set Config.Name")
+	}
+	checkText(fault, "Config.Name", c.Name, maxName)
+	checkText(fault, "Config.Cluster", c.Cluster, maxName)
+	checkText(fault, "Config.Zone", c.Zone, maxName)
+}
+
+// checkText calls fault unless s can be stored and sent to other members. The parameter what names
+// the setting in the message.
+func checkText(fault func(string, ...any), what, s string, limit int) {
+	switch {
+	case len(s) > limit:
+		fault("%s has %d bytes: at most %d", what, len(s), limit)
+	case !utf8.ValidString(s): // JSON would change it
+		fault("%s %.200q is not valid UTF-8", what, s)
+	}
+}
+
+func (c Config) checkFeatures(fault func(string, ...any)) {
+	var names []string
+	for _, f := range c.Features {
+		if strings.HasPrefix(string(f), "muster/") {
+			fault(`Config.Features: %.200q begins with "muster/", which is reserved for the library`, f)
+		}
+		names = append(names, string(f))
+	}
+	checkText(fault, "Config.Features", strings.Join(names, ","), maxList)
+	if c.AppVersion < 0 {
+		fault("Config.AppVersion %d: want 0 or more", c.AppVersion)
+	}
+}
+
+func (c Config) checkDurations(fault func(string, ...any)) {
+	switch {
+	case c.HeartbeatInterval < time.Millisecond:
+		fault("Config.HeartbeatInterval %v: at least 1ms", c.HeartbeatInterval)
+	case c.HeartbeatInterval > maxHeartbeat:
+		fault("Config.HeartbeatInterval %v: at most %v", c.HeartbeatInterval, maxHeartbeat)
+	case c.ElectionTimeout < 5*c.HeartbeatInterval:
+		fault("Config.ElectionTimeout %v: at least five heartbeats (%v)", c.ElectionTimeout, 5*c.HeartbeatInterval)
+	case c.ElectionTimeout > maxElectionTimeout:
+		fault("Config.ElectionTimeout %v: at most %v", c.ElectionTimeout, maxElectionTimeout)
+	}
+	// Such an interval is usually a number without a unit. It would keep a processor busy.
+	if c.HashInterval > 0 && c.HashInterval < time.Millisecond {
+		fault("Config.HashInterval %v: at least 1ms, or negative for no comparison", c.HashInterval)
+	}
+	if c.ScrubInterval > 0 && c.ScrubInterval < time.Millisecond {
+		fault("Config.ScrubInterval %v: at least 1ms, or negative for no scrub", c.ScrubInterval)
+	}
+}
+
+// checkSizes must be called before the defaults are filled in, because they depend on each other.
+func (c Config) checkSizes(fault func(string, ...any)) {
+	if c.SnapshotLogBytes < 0 {
+		fault("Config.SnapshotLogBytes %d: want a positive size, or 0 for the default", c.SnapshotLogBytes)
+	}
+	if rate := c.SnapshotSendBytesPerSecond; rate != 0 && rate < minSendRate {
+		fault("Config.SnapshotSendBytesPerSecond %d: at least %d, or 0 for no limit", rate, minSendRate)
+	}
+	if c.MaxCommandBytes < 0 || c.MaxCommandBytes > 32<<20 {
+		fault("Config.MaxCommandBytes %d: want 1 byte to 32 MiB", c.MaxCommandBytes)
+	}
+	switch {
+	case c.MaxPendingBytes == 0:
+	case c.MaxPendingBytes <= proposalOverhead:
+		fault("Config.MaxPendingBytes %d: no command would fit; want more than %d", c.MaxPendingBytes, proposalOverhead)
+	case c.MaxPendingBytes < int64(c.MaxCommandBytes):
+		fault("Config.MaxPendingBytes %d: at least Config.MaxCommandBytes (%d)", c.MaxPendingBytes, c.MaxCommandBytes)
+	}
+}
+
+func (c Config) checkStartMode(fault func(string, ...any)) {
+	if c.Single && len(c.Seeds) > 0 {
+		fault("both Config.Single and Config.Seeds: the first founds a cluster of one node, the second one of several; choose one")
+	}
+	if c.Single && c.JoinOnly {
+		fault("both Config.Single and Config.JoinOnly: a node either founds or joins; choose one")
+	}
+	if c.JoinOnly && len(c.Seeds) == 0 && len(c.Discovery) == 0 {
+		fault("Config.JoinOnly without Config.Seeds: set the addresses of members, or set Config.Discovery to find them")
+	}
+	if len(c.Discovery) > 0 && c.Expect == 0 && !c.JoinOnly && !c.Single {
+		fault("Config.Discovery without Config.Expect or Config.JoinOnly: set the number of founders, or let this node only join")
+	}
+}
+
+func (c Config) checkExpect(fault func(string, ...any)) {
+	switch {
+	case c.Expect == 0:
+		return
+	case c.Expect == 1:
+		fault("Config.Expect 1: to found a cluster of one node, use Config.Single")
+	case c.Expect < 0 || c.Expect > maxExpect:
+		fault("Config.Expect %d: want the number of founders, 2 to %d; more nodes than that can join", c.Expect, maxExpect)
+	}
+	if c.Single {
+		fault("both Config.Expect and Config.Single: a node founds either with others or alone; choose one")
+	}
+	if c.JoinOnly {
+		fault("both Config.Expect and Config.JoinOnly: a node either founds or joins; choose one")
+	}
+	if len(c.Seeds) == 0 && len(c.Discovery) == 0 {
+		fault("Config.Expect without Config.Seeds: set the address of at least one other node, or set Config.Discovery to find some")
+	}
+}
+
+// within reports whether the path of a file is inside a directory.
+func within(dir, file string) bool {
+	dir, err1 := filepath.Abs(dir)
+	file, err2 := filepath.Abs(file)
+	rel, err3 := filepath.Rel(dir, file)
+	return err1 == nil && err2 == nil && err3 == nil && filepath.IsLocal(rel)
+}
+
+// isNilPointer reports whether v holds a nil pointer. Such an interface value is not nil itself.
+func isNilPointer(v any) bool {
+	value := reflect.ValueOf(v)
+	return value.Kind() == reflect.Pointer && value.IsNil()
+}
