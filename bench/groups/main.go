@@ -48,11 +48,11 @@ type size struct {
 func parse(args []string) (settings, error) {
 	var s settings
 	f := flag.NewFlagSet("bench-groups", flag.ContinueOnError)
-	sizes := f.String("groups", "100,300,1000@500ms", "numbers of groups, each optionally with a heartbeat interval instead of 100ms")
-	f.IntVar(&s.starts, "starts", 64, "how many groups form at once")
+	sizes := f.String("groups", "100,300,1000,1000@1s", "numbers of groups, each optionally with a heartbeat interval instead of 100ms")
+	f.IntVar(&s.starts, "starts", 64, "how many groups form at once, per 100ms of the heartbeat interval")
 	f.IntVar(&s.writers, "writers", 1, "how many callers write to each group at once, at its leader")
-	f.DurationVar(&s.duration, "duration", 5*time.Second, "how long idle groups are measured, and how long writes")
-	f.DurationVar(&s.timeout, "timeout", 30*time.Second, "time limit for forming the groups, and for replacing their leaders")
+	f.DurationVar(&s.duration, "duration", 4*time.Second, "how long idle groups are measured, and how long writes")
+	f.DurationVar(&s.timeout, "timeout", 20*time.Second, "time limit for forming the groups, and for replacing their leaders")
 	f.StringVar(&s.dataDir, "data-dir", "", "`directory` on the disk to measure, for temporary files (default: the system's)")
 	f.StringVar(&s.profile, "profile", "", "existing `directory` for CPU and heap profiles of one process")
 	if err := f.Parse(args); err != nil {

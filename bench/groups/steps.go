@@ -134,8 +134,18 @@ func sum(responses []response, figure func(response) int64) (total float64) {
 	return total
 }
 
+// cores returns how many cores all processes have used during a step.
+func cores(responses []response) (total float64) {
+	for _, r := range responses {
+		total += r.Cores
+	}
+	return total
+}
+
 func (b *bench) form(context.Context) error {
-	req := request{Step: stepForm, Size: b.size, Starts: b.starts, Duration: b.timeout}
+	// A forming node sends its requests at a multiple of the heartbeat interval, so this keeps their rate the same.
+	starts := max(1, int(time.Duration(b.starts)*b.size.Heartbeat/(100*time.Millisecond)))
+	req := request{Step: stepForm, Size: b.size, Starts: starts, Duration: b.timeout}
 	for _, p := range b.running {
 		req.Seeds = append(req.Seeds, p.addr)
 	}
@@ -156,9 +166,8 @@ func (b *bench) idle(ctx context.Context) error {
 		return err
 	}
 	perMember := func(figure func(response) int64) float64 { return sum(rs, figure) / float64(processes*b.size.Groups) }
-	cores := sum(rs, func(r response) int64 { return int64(r.CPU) }) / float64(b.duration)
-	b.results.add("idle: CPU of all processes", "%.2f cores", cores)
-	b.results.add("idle: CPU per member", "%.3f %%", 100*cores/float64(processes*b.size.Groups))
+	b.results.add("idle: CPU of all processes", "%.2f cores", cores(rs))
+	b.results.add("idle: CPU per member", "%.3f %%", 100*cores(rs)/float64(processes*b.size.Groups))
 	b.results.add("idle: resident memory per member", "%.0f KiB", perMember(func(r response) int64 { return r.RSS })/1024)
 	b.results.add("idle: goroutines per member", "%.1f", perMember(func(r response) int64 { return r.Goroutines }))
 	b.results.add("idle: file descriptors per member", "%.1f", perMember(func(r response) int64 { return r.Files }))
@@ -177,6 +186,7 @@ func (b *bench) write(context.Context) error {
 		perSecond, p99 = perSecond+r.Writes.PerSecond, max(p99, r.Writes.P99)
 	}
 	b.results.add("writes: per second, all groups", "%.0f", perSecond)
+	b.results.add("writes: CPU of all processes", "%.2f cores", cores(rs))
 	b.results.add("writes: p99 of the slowest process", "%.0f ms", p99)
 	b.results.add("writes: failed", "%.0f", sum(rs, func(r response) int64 { return int64(r.Writes.Errors) }))
 	b.results.add("writes: elections", "%.0f", sum(rs, func(r response) int64 { return r.Elections })/processes)

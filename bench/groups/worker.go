@@ -52,9 +52,9 @@ type request struct {
 // response describes a worker at the end of a step.
 type response struct {
 	Err        string
-	CPU        time.Duration // used during the step
-	Elections  int64         // sum of the increases of all terms during the step
-	RSS        int64         // bytes more than before the first node was started
+	Cores      float64 // CPU time divided by the duration of the step
+	Elections  int64   // sum of the increases of all terms during the step
+	RSS        int64   // bytes more than before the first node was started
 	Goroutines int64
 	Files      int64 // open file descriptors
 	Leads      int   // groups that this process leads
@@ -111,7 +111,7 @@ func serve(dir string) error {
 func (w *worker) handle(req request, resp *response) error {
 	ctx, cancel := context.WithTimeout(context.Background(), req.Duration)
 	defer cancel()
-	terms := w.terms()
+	terms, began := w.terms(), time.Now()
 	before, err := measure.Self()
 	if err != nil {
 		return err
@@ -131,7 +131,8 @@ func (w *worker) handle(req request, resp *response) error {
 	}
 	after, err := measure.Self()
 	files, _ := os.ReadDir("/dev/fd") // 0 on a system without it
-	resp.CPU, resp.RSS, resp.Elections = after.CPU-before.CPU, after.RSS-w.emptyRSS, w.terms()-terms
+	resp.Cores = float64(after.CPU-before.CPU) / float64(time.Since(began))
+	resp.RSS, resp.Elections = after.RSS-w.emptyRSS, w.terms()-terms
 	resp.Goroutines, resp.Files, resp.Leads = int64(runtime.NumGoroutine()), int64(len(files)), len(w.leaders())
 	return err
 }
