@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"math"
 	"net"
 	"net/http"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/etcd/service"
-	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // peerTimeout is how long a member waits for the status of another. Tests raise it.
@@ -38,19 +36,10 @@ func (s *Server) newAdmin(network address.Network) *admin.Handler {
 func (s *Server) diskUsage() admin.DiskUsage {
 	d := admin.DiskUsage{Quota: max(s.cfg.Limits.QuotaBytes, 0)}
 	d.Store, d.Used = s.store.Size()
-	if free, total, err := s.cfg.diskSpace(); err == nil {
+	if free, total, err := s.node.DiskSpace(); err == nil {
 		d.Free, d.Total = free, total
 	}
 	return d
-}
-
-// diskSpace measures the file system of the data directory, in bytes.
-func (c Config) diskSpace() (free, total int64, err error) {
-	if c.Node.DiskSpace != nil {
-		return c.Node.DiskSpace()
-	}
-	u, err := fsys.OS.Usage(c.Node.DataDir)
-	return int64(min(u.Free, math.MaxInt64)), int64(min(u.Total, math.MaxInt64)), err
 }
 
 // clientOf returns a client for the client port of another member. Releases up to 0.2.0 tell their

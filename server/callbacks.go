@@ -1,50 +1,39 @@
 package server
 
 import (
-	"sync/atomic"
-	"time"
+	"context"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	nodemetrics "github.com/musterhq/muster/metrics"
 	"github.com/musterhq/muster/server/internal/metrics"
 )
 
-// callbacks holds the functions that the node calls. It may call them before the
-// server exists.
+// firstProgramRequest is the lowest type of requests between members that the server leaves to the program.
+const firstProgramRequest = 0x80
+
+// callbacks holds what the node and the store report to. They may do so before the server exists.
 type callbacks struct {
-	requests muster.RequestMux
-	events   admin.Recorder
-	metrics  *metrics.Metrics
-	server   atomic.Pointer[Server] // nil while the server is starting
+	requests    muster.RequestMux
+	events      admin.Recorder
+	metrics     *metrics.Metrics
+	nodeMetrics *nodemetrics.Recorder
 }
 
-// addTo sets the callbacks in the configuration of a node.
+// addTo wraps the callbacks in the configuration of a node.
 func (c *callbacks) addTo(cfg *muster.Config) {
-	cfg.OnLogSync = c.metrics.LogSync
-	cfg.OnRoundTrip = c.roundTrip
-	cfg.Answer = c.requests.Answer
-	next := cfg.OnEvent
+	c.nodeMetrics = nodemetrics.Attach(cfg)
+	onEvent, answer := cfg.OnEvent, cfg.Answer
 	cfg.OnEvent = func(e event.Event) {
-		c.event(e)
-		if next != nil {
-			next(e)
+		c.events.Add(e)
+		onEvent(e)
+	}
+	cfg.Answer = func(ctx context.Context, from cluster.NodeID, request []byte) ([]byte, error) {
+		if answer != nil && len(request) > 0 && request[0] >= firstProgramRequest {
+			return answer(ctx, from, request)
 		}
+		return c.requests.Answer(ctx, from, request)
 	}
-}
-
-func (c *callbacks) event(e event.Event) {
-	c.events.Add(e)
-	if l, ok := e.(event.LeaderChanged); ok && l.Leader != 0 {
-		c.metrics.LeaderChanges.Add(1)
-	}
-}
-
-func (c *callbacks) roundTrip(to cluster.NodeID, took time.Duration) {
-	var st *cluster.Status
-	if s := c.server.Load(); s != nil {
-		st = s.node.Status()
-	}
-	c.metrics.RoundTrip(st, to, took)
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/internal/etcdapi"
-	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/middleware"
 )
 
@@ -235,12 +234,12 @@ func (c Config) commandBytes() int {
 	return max(4<<20, c.Limits.RequestBytes+64<<10)
 }
 
-// monitoredFiles returns the files that the metrics report on.
-func (c Config) monitoredFiles() metrics.Files {
-	return metrics.Files{DiskSpace: c.diskSpace, Certificates: map[string]string{
+// monitoredCertificates returns the files that the metrics report on, by flag.
+func (c Config) monitoredCertificates() map[string]string {
+	return map[string]string{
 		"tls-cert": c.TLS.CertFile, "tls-client-cert": c.TLS.ClientCertFile,
 		"peer-tls-cert": c.Node.PeerTLS.CertFile, "peer-tls-client-cert": c.Node.PeerTLS.ClientCertFile,
-	}}
+	}
 }
 
 // validate returns an error for settings that package muster doesn't check.

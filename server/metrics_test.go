@@ -156,7 +156,7 @@ func TestMetricsOfPeers(t *testing.T) {
 			}
 		}
 	})
-	r.callbacks.roundTrip(2, 3*time.Millisecond)
+	r.cfg.Node.OnRoundTrip(2, 3*time.Millisecond)
 	fs := scrape(t, r.addr)
 	own := "1"
 	for _, want := range []struct {
@@ -193,7 +193,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	inJSON(t, s.ClientAddr(), "/v3/kv/range", `{"key":"YQ=="}`) // what takes time is served from the first time
 	fs := scrape(t, s.ClientAddr())
 	r := newRig(t) // has peers
-	r.callbacks.roundTrip(2, time.Millisecond)
+	r.cfg.Node.OnRoundTrip(2, time.Millisecond)
 	for name, f := range scrape(t, r.addr) {
 		if strings.HasPrefix(name, "etcd_network_") {
 			fs[name] = f

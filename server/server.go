@@ -48,6 +48,7 @@ type member interface {
 	PeerAddr() string
 	Traffic() []cluster.Traffic
 	Repairs() (found, repaired uint64)
+	DiskSpace() (free, total int64, err error)
 }
 
 var _ member = (*muster.Node)(nil)
@@ -182,9 +183,10 @@ func newServer(
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
-		Node: s.node, Store: store, Quota: cfg.Limits.QuotaBytes, GRPCBytes: &s.grpcBytes, Files: cfg.monitoredFiles(),
+		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,
+		GRPCBytes: &s.grpcBytes, Certificates: cfg.monitoredCertificates(),
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords,
-		MusterVersion: muster.Version, EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
+		EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS
 	s.http = s.newHTTP(web)
@@ -225,7 +227,6 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	if w := peerPortWarning(s.cfg.Node); w != "" {
 		s.log.Warn(w, "node", s.cfg.Node.Name)
 	}
-	s.callbacks.server.Store(s)
 	go s.stopWithNode()
 }
 

@@ -61,6 +61,8 @@ type fakeNode struct {
 
 func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
 
+func (n *fakeNode) DiskSpace() (free, total int64, err error) { return 1 << 30, 4 << 30, nil }
+
 func (n *fakeNode) Traffic() []cluster.Traffic {
 	return []cluster.Traffic{{ID: 2, Connected: true, Sent: 20, Received: 30, Dropped: 4}, {ID: 0x3c}}
 }
@@ -235,6 +237,7 @@ func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
 	cb := &callbacks{metrics: metrics.New(false)}
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
+	cb.addTo(&cfg.Node)
 	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, nil, address.NetworkOf(t.Context()))
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
@@ -355,8 +358,8 @@ func TestHealth(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	r := newRig(t)
 	r.node.why = []event.Reason{{Code: "learner_behind"}, {Code: "learner_behind"}}
-	r.callbacks.event(event.LeaderChanged{Term: 2})
-	r.callbacks.event(event.LeaderChanged{Term: 3, Leader: 1})
+	r.cfg.Node.OnEvent(event.LeaderChanged{Term: 2})
+	r.cfg.Node.OnEvent(event.LeaderChanged{Term: 3, Leader: 1})
 	_, body := r.do(t, "GET", "/metrics")
 	for _, line := range []string{
 		"etcd_server_has_leader 1", "etcd_server_is_leader 1", "etcd_server_leader_changes_seen_total 1",

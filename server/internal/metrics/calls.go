@@ -113,8 +113,8 @@ func requestType(service, method string) string {
 	case "etcdserverpb.Auth":
 		return "Auth" + strings.TrimPrefix(method, "Auth")
 	}
-	switch method {
-	case "LeaseGrant", "LeaseRevoke", "Alarm":
+	switch service + "/" + method {
+	case "etcdserverpb.Lease/LeaseGrant", "etcdserverpb.Lease/LeaseRevoke", "etcdserverpb.Maintenance/Alarm":
 		return method
 	}
 	return ""

@@ -1,4 +1,5 @@
-// Package metrics counts what a member does, and serves the numbers to Prometheus.
+// Package metrics counts what the server does, and serves the numbers to Prometheus, together with
+// those of its node.
 //
 // Metrics whose names begin with etcd_ and grpc_ mean the same as in etcd, so that
 // dashboards and alerts for etcd work. Metrics that etcd does not have begin with
@@ -7,7 +8,6 @@ package metrics
 
 import (
 	"net/http"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,8 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-
-	"github.com/musterhq/muster/cluster"
 )
 
 // Metrics holds what is counted while requests are served. Its methods and fields
@@ -27,15 +25,14 @@ type Metrics struct {
 	Ranges Outcomes // reads of the store
 
 	HealthSuccesses, HealthFailures atomic.Uint64
-	LeaderChanges                   atomic.Uint64
 	FailedProposals                 atomic.Uint64
 
 	failedReadIndexes, slowReadIndexes atomic.Uint64
 	slowApplies                        atomic.Uint64
 
-	logSync, commit prometheus.Observer
-	roundTrip       *prometheus.HistogramVec
-	registry        *prometheus.Registry
+	commit   prometheus.Observer
+	registry *prometheus.Registry // the collectors that describe their metrics
+	scraped  *collector           // the other metrics; set by Handler
 }
 
 // New returns metrics that are all zero. If extensive is set, they include a
@@ -54,23 +51,52 @@ func New(extensive bool) *Metrics {
 		registry: registry,
 		Calls:    newCalls(add, requests, extensive),
 		Ranges:   outcomes(ranges),
-		logSync: histogram("etcd_disk_wal_fsync_duration_seconds", "The latency distributions of fsync called by WAL.",
-			0.001, 14).WithLabelValues(),
 		commit: histogram("etcd_disk_backend_commit_duration_seconds", "The latency distributions of commit called by backend.",
 			0.001, 14).WithLabelValues(),
-		roundTrip: histogram("etcd_network_peer_round_trip_time_seconds", "Round-Trip-Time histogram between peers", 0.0001, 16, "To"),
 	}
 }
 
 // Handler returns the handler of GET /metrics. It reads the state of the member from s.
 func (m *Metrics) Handler(s Source) http.Handler {
-	m.registry.MustRegister(&collector{m, s}, &fileCollector{Files: s.Files}, collectors.NewGoCollector(),
-		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{})
+	m.registry.MustRegister(s.Node)
+	m.scraped = &collector{Metrics: m, from: s}
+	all := prometheus.NewRegistry()
+	all.MustRegister(m.registry, m.scraped, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return promhttp.HandlerFor(all, promhttp.HandlerOpts{})
 }
 
-// LogSync counts a sync of the Raft log to disk.
-func (m *Metrics) LogSync(took time.Duration) { m.logSync.Observe(took.Seconds()) }
+// Register adds the metrics to a program's registry, except those of the Go runtime and the process. It
+// must be called after [Metrics.Handler].
+func (m *Metrics) Register(r prometheus.Registerer) (unregister func(), err error) {
+	if err := r.Register(m.registry); err != nil {
+		return nil, err
+	}
+	scraped := &removable{}
+	scraped.collector.Store(m.scraped)
+	unregister = func() {
+		scraped.collector.Store(nil)
+		r.Unregister(m.registry)
+	}
+	if err := r.Register(scraped); err != nil {
+		unregister()
+		return nil, err
+	}
+	return unregister, nil
+}
+
+// removable passes on the metrics of a collector until that is set to nil. A registry can't unregister
+// a collector that describes no metrics.
+type removable struct{ collector atomic.Pointer[collector] }
+
+// Describe implements prometheus.Collector.
+func (*removable) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (r *removable) Collect(out chan<- prometheus.Metric) {
+	if c := r.collector.Load(); c != nil {
+		c.Collect(out)
+	}
+}
 
 // Applied counts a batch of commands that was written to the store.
 func (m *Metrics) Applied(took time.Duration) {
@@ -88,23 +114,6 @@ func (m *Metrics) ReadIndex(took time.Duration, err error) {
 	if took > 500*time.Millisecond { // slow, according to etcd
 		m.slowReadIndexes.Add(1)
 	}
-}
-
-// RoundTrip records the time between a request to another member and its response. Unlike
-// in etcd, it is measured once for each connection. st is nil if the member's status
-// isn't known yet.
-func (m *Metrics) RoundTrip(st *cluster.Status, to cluster.NodeID, took time.Duration) {
-	m.roundTrip.WithLabelValues(memberLabel(st, to)).Observe(took.Seconds())
-}
-
-// memberLabel returns the ID by which clients know a member, as etcd writes it.
-func memberLabel(st *cluster.Status, id cluster.NodeID) string {
-	if st != nil {
-		if m, ok := st.Member(id); ok {
-			id = m.KnownAs()
-		}
-	}
-	return strconv.FormatUint(uint64(id), 16)
 }
 
 // Outcomes measures how long successful and failed operations take. As in etcd,

@@ -1,0 +1,138 @@
+// Package metrics reports the state of a node to Prometheus.
+//
+//	recorder := metrics.Attach(&cfg)
+//	node, err := muster.Start(ctx, cfg, machine)
+//	…
+//	prometheus.MustRegister(recorder.Collector(node))
+//
+// The server uses this package too, so its alerts and its dashboard also work for other programs. Metrics
+// whose names begin with etcd_ mean the same as in etcd. docs/monitoring.md lists all metrics.
+package metrics
+
+import (
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+)
+
+// Node has the methods of *muster.Node that a collector uses.
+type Node interface {
+	Status() *cluster.Status
+	Why() []event.Reason
+	Traffic() []cluster.Traffic
+	Repairs() (found, repaired uint64)
+	DiskSpace() (free, total int64, err error)
+}
+
+// Recorder counts what one node reports to the callbacks of its configuration. [Attach] returns it.
+type Recorder struct {
+	node atomic.Pointer[Node] // nil until Collector is called
+
+	logSync   prometheus.Histogram
+	roundTrip *prometheus.HistogramVec
+
+	leaderChanges, compactions                      prometheus.Counter
+	snapshotsSent, sendFailures, snapshotsInstalled prometheus.Counter
+	all                                             []prometheus.Collector // the metrics above
+}
+
+// Attach prepares the configuration of a node for metrics. Call it before [muster.Start], when cfg is otherwise
+// complete: it wraps cfg.OnEvent, cfg.OnLogSync and cfg.OnRoundTrip. Each node needs its own call.
+func Attach(cfg *muster.Config) *Recorder {
+	r := newRecorder()
+	onEvent, onLogSync, onRoundTrip := cfg.OnEvent, cfg.OnLogSync, cfg.OnRoundTrip
+	cfg.OnEvent = func(e event.Event) {
+		r.count(e)
+		if onEvent != nil {
+			onEvent(e)
+		}
+	}
+	cfg.OnLogSync = func(took time.Duration) {
+		r.logSync.Observe(took.Seconds())
+		if onLogSync != nil {
+			onLogSync(took)
+		}
+	}
+	cfg.OnRoundTrip = func(to cluster.NodeID, took time.Duration) {
+		st := &cluster.Status{}
+		if node := r.node.Load(); node != nil {
+			st = (*node).Status()
+		}
+		r.roundTrip.WithLabelValues(memberLabel(st, to)).Observe(took.Seconds())
+		if onRoundTrip != nil {
+			onRoundTrip(to, took)
+		}
+	}
+	return r
+}
+
+func newRecorder() *Recorder {
+	r := &Recorder{
+		logSync: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name:    "etcd_disk_wal_fsync_duration_seconds",
+			Help:    "The latency distributions of fsync called by WAL.",
+			Buckets: prometheus.ExponentialBuckets(0.001, 2, 14),
+		}),
+		roundTrip: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name:    "etcd_network_peer_round_trip_time_seconds",
+			Help:    "Round-Trip-Time histogram between peers",
+			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
+		}, []string{"To"}),
+	}
+	r.all = []prometheus.Collector{r.logSync, r.roundTrip}
+	counter := func(name, help string) prometheus.Counter {
+		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+		r.all = append(r.all, c)
+		return c
+	}
+	r.leaderChanges = counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.")
+	r.compactions = counter("muster_log_compactions_total", "Times that the older log was deleted after a snapshot.")
+	r.snapshotsSent = counter("muster_snapshots_sent_total", "Snapshots that were sent to other members.")
+	r.sendFailures = counter("muster_snapshot_send_failures_total", "Snapshots that could not be sent to other members.")
+	r.snapshotsInstalled = counter("muster_snapshots_installed_total", "Snapshots from other members that were installed.")
+	return r
+}
+
+func (r *Recorder) count(e event.Event) {
+	switch e := e.(type) {
+	case event.LeaderChanged:
+		if e.Leader != 0 {
+			r.leaderChanges.Inc()
+		}
+	case event.Compacted:
+		r.compactions.Inc()
+	case event.SnapshotInstalled:
+		r.snapshotsInstalled.Inc()
+	case event.SnapshotSending:
+		if e.Done {
+			r.snapshotsSent.Inc()
+		} else if e.Err != "" {
+			r.sendFailures.Inc()
+		}
+	}
+}
+
+// Collector returns the collector for the node that was started with the attached configuration. It asks no
+// other member, waits at most a second for a stalled disk, and also works after the node has stopped.
+//
+// To have several nodes in one registry, give each its own value of a label with
+// [prometheus.WrapRegistererWith]. The alerts tell clusters apart by the label "cluster". Unregister the
+// collector before you register that of a restarted node.
+func (r *Recorder) Collector(node Node) prometheus.Collector {
+	r.node.Store(&node)
+	return &collector{recorder: r, node: node}
+}
+
+// memberLabel returns the ID by which clients know a member, as etcd writes it.
+func memberLabel(st *cluster.Status, id cluster.NodeID) string {
+	if m, ok := st.Member(id); ok {
+		id = m.KnownAs()
+	}
+	return strconv.FormatUint(uint64(id), 16)
+}
