@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"net"
+	"net/http"
 	"strconv"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
@@ -18,8 +21,8 @@ import (
 // Config configures a server. A field with the zero value has the default that its
 // comment states.
 type Config struct {
-	// Node configures the member. The server sets ClientAdvertise, Answer, OnLogSync and
-	// OnRoundTrip itself. An OnEvent set by the caller is still called.
+	// Node configures the member. The server sets ClientAdvertise and Confidential itself. Answer
+	// gets only the requests whose first byte is 0x80 or more; the other types are the server's.
 	Node muster.Config
 
 	// Listen is the address for clients, host:port. Several addresses are separated by
@@ -27,6 +30,9 @@ type Config struct {
 	// configured. An address that begins with unix:// or unixs:// is the file name of a
 	// Unix socket, without or with TLS. Default: 127.0.0.1:2379.
 	Listen string
+	// NoClientPort runs the server without Listen and Advertise. Only clients in this process
+	// reach it; see [Server.DialOptions].
+	NoClientPort bool
 	// Advertise is the address that clients, and members of earlier releases, use to reach this
 	// server. Several addresses are separated by commas; members use the first. If the port speaks
 	// TLS, https:// is put before the address. Default: the first address of Listen, with the
@@ -42,6 +48,27 @@ type Config struct {
 	// /metrics, /health, /livez and /readyz. Default: none.
 	ListenMetrics string
 
+	// GRPCServices registers the program's own gRPC services, which are served beside etcd's.
+	// Start calls it once, and returns [muster.ErrConfig] if a name is taken.
+	//
+	// TLS, the settings in GRPC, and the size limit of messages (Limits.RequestBytes plus 512 KiB)
+	// apply to these services. Users and roles do not: a service must check its callers itself.
+	// Calls may arrive before Start returns, and without a leader. A handler must return when its
+	// context ends, because Stop and Close wait for it.
+	GRPCServices func(grpc.ServiceRegistrar)
+	// HTTPHandlers are the program's own handlers on the client port, by patterns of [http.ServeMux].
+	// Start returns [muster.ErrConfig] if a pattern is invalid or names a path of the server. A pattern
+	// such as "/" gets all paths except those.
+	//
+	// TLS and HTTP.HostWhitelist apply to these handlers. Users, roles and HTTP.CORS do not: a
+	// handler must check its callers itself. Requests may arrive before Start returns.
+	HTTPHandlers map[string]http.Handler
+
+	// Registerer gets the metrics of /metrics while the server runs, except those of the Go runtime
+	// and the process. Start returns [muster.ErrConfig] if it has such metrics already. To have several
+	// servers in one registry, give each its own value of a label with [prometheus.WrapRegistererWith].
+	// Default: the metrics are only served at /metrics.
+	Registerer prometheus.Registerer
 	// Metrics is "basic" or "extensive". Extensive metrics include histograms of the
 	// duration of gRPC calls. Default: basic.
 	Metrics string
@@ -208,7 +235,9 @@ type CorruptCheck struct {
 
 // withDefaults returns a copy of c with the defaults of this package.
 func (c Config) withDefaults() Config {
-	c.Listen = cmp.Or(c.Listen, "127.0.0.1:2379")
+	if !c.NoClientPort {
+		c.Listen = cmp.Or(c.Listen, "127.0.0.1:2379")
+	}
 	c.SlowRequest = cmp.Or(c.SlowRequest, 300*time.Millisecond)
 	c.RequestTimeout = cmp.Or(c.RequestTimeout, 5*time.Second+2*c.electionTimeout())
 	c.GRPC = c.GRPC.withDefaults()
@@ -248,8 +277,11 @@ func (c Config) validate() error {
 	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), err); err != nil {
 		return err
 	}
-	host, _, _ := net.SplitHostPort(clients[0].addr)
-	if c.Advertise == "" && !clients[0].unix && address.Unspecified(host) {
+	if c.NoClientPort {
+		if c.Listen != "" || c.Advertise != "" || len(c.HTTPHandlers) > 0 {
+			return invalid("Config.NoClientPort excludes Config.Listen, Config.Advertise and Config.HTTPHandlers")
+		}
+	} else if host, _, _ := net.SplitHostPort(clients[0].addr); c.Advertise == "" && !clients[0].unix && address.Unspecified(host) {
 		return invalid("--listen %q is every address of this machine, and none that could be told to others: "+
 			"say with --advertise where clients reach it", c.Listen)
 	}

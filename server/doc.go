@@ -15,4 +15,13 @@
 //
 // While authentication is enabled, only root may send POST requests under /v1/. Pages of
 // other web sites may never do so.
+//
+// A program that embeds the server has these counterparts of etcd's package embed:
+//
+//	v3client.New               Server.DialOptions
+//	no ListenClientUrls        Config.NoClientPort
+//	Config.ServiceRegister     Config.GRPCServices
+//	Config.UserHandlers        Config.HTTPHandlers
+//	the default registry       Config.Registerer
+//	Etcd.Server                Server.Node
 package server

@@ -51,11 +51,14 @@ func (g GRPC) http2() *http.HTTP2Config {
 // newGRPC returns the server of all gRPC services.
 func (s *Server) newGRPC() *grpc.Server {
 	cfg := s.cfg.GRPC
-	var traces []grpc.ServerOption
+	var traces, counting []grpc.ServerOption
 	if s.tracer != nil {
 		traces = s.tracer.Options()
 	}
-	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), s.api.Options(), []grpc.ServerOption{
+	if len(s.custom.services) > 0 {
+		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
+	}
+	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), s.api.Options(), counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
@@ -70,7 +73,10 @@ func (s *Server) newGRPC() *grpc.Server {
 	if cfg.Reflection {
 		reflection.Register(g)
 	}
-	s.metrics.Calls.Register(g, etcdapi.ReadOnly, s.cfg.SlowRequest, (&slowLog{log: s.log}).add)
+	for _, added := range s.custom.services {
+		g.RegisterService(added.desc, added.impl)
+	}
+	s.metrics.Calls.Register(g, etcdapi.ReadOnly, s.cfg.SlowRequest, (&slowLog{log: s.log, exempt: s.custom.hasMethod}).add)
 	return g
 }
 

@@ -23,7 +23,9 @@ type endpoint struct {
 
 // endpoints parses Listen and ListenMetrics.
 func (c Config) endpoints() (clients, metrics []*endpoint, err error) {
-	clients, err = c.parseEndpoints("address to listen on for clients (--listen)", c.Listen)
+	if !c.NoClientPort {
+		clients, err = c.parseEndpoints("address to listen on for clients (--listen)", c.Listen)
+	}
 	if err == nil && c.ListenMetrics != "" {
 		metrics, err = c.parseEndpoints("address to listen on for metrics (--listen-metrics)", c.ListenMetrics)
 	}
@@ -119,10 +121,13 @@ func (e *endpoint) open(network address.Network) (net.Listener, error) {
 	return net.Listen("unix", e.addr)
 }
 
-// advertised returns the addresses for clients, separated by commas. first is the
-// first endpoint for clients. Addresses that speak TLS begin with https://.
-func (c Config) advertised(first *endpoint) string {
-	list := c.Advertise
+// advertised returns the addresses for clients, separated by commas. Addresses that
+// speak TLS begin with https://.
+func (c Config) advertised(clients []*endpoint) string {
+	if len(clients) == 0 {
+		return ""
+	}
+	first, list := clients[0], c.Advertise
 	switch {
 	case list != "":
 	case first.unix && first.tls:

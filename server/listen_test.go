@@ -16,7 +16,7 @@ func TestAddressesForClients(t *testing.T) {
 		if err != nil || len(clients) != 1 || clients[0].addr != "a:1" {
 			t.Fatalf("%q: %v, %v", c.cfg.Listen, clients, err)
 		}
-		if got := c.cfg.advertised(clients[0]); got != c.want {
+		if got := c.cfg.advertised(clients); got != c.want {
 			t.Errorf("%q: %q, want %q", c.cfg.Advertise, got, c.want)
 		}
 	}

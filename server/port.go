@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
@@ -27,6 +28,7 @@ type port struct {
 	metrics *metrics.Metrics
 
 	listener  *listener.Splitter
+	local     *bufconn.Listener // for the program's clients; the splitter accepts from it as from a socket
 	grpcBytes listener.ByteCounts
 	httpBytes listener.ByteCounts
 
@@ -38,6 +40,9 @@ type port struct {
 	http       *http.Server
 	monitoring *http.Server // on ListenMetrics
 	inFlight   atomic.Int64 // requests to package http that change the cluster, or are unary gRPC calls
+
+	custom        *custom
+	customTimeout time.Duration // how long a stopping server waits for the requests of custom
 
 	stopping     context.Context // ends when the port accepts no more requests
 	stopRequests context.CancelFunc
@@ -61,6 +66,7 @@ func (s *port) drain(ctx context.Context) {
 		}
 		s.gateway.Wait()
 	}()
+	s.custom.await(ctx, s.customTimeout) // while gRPC still serves their in-process clients
 	waitWhileActive(ctx, httpDone, func() (uint64, bool) {
 		return s.httpBytes.Sent.Load(), s.inProcess.Busy() || s.inFlight.Load() > 0
 	})

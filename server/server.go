@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -59,6 +60,7 @@ type Server struct {
 	port
 	cfg       Config
 	node      member
+	library   *muster.Node // node, without metrics and traces
 	store     *kv.Store
 	callbacks *callbacks
 	tracer    *tracing.Tracer // nil: tracing is off
@@ -69,6 +71,7 @@ type Server struct {
 
 	services    *service.Member
 	endServices context.CancelFunc
+	unregister  func() // removes the metrics from Config.Registerer; nil without one
 
 	begun   chan struct{}  // closed when the node is ready for the first time
 	leaving atomic.Bool    // Stop or Close was called
@@ -92,6 +95,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+	added, err := newCustom(cfg)
+	if err != nil {
+		return nil, err
+	}
 	clients, monitoring, err := cfg.endpoints()
 	if err != nil {
 		return nil, err
@@ -103,7 +110,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, errors.Join(err, closeAll(clients))
 	}
 	closePorts := func() error { return errors.Join(closeAll(clients), closeAll(monitoring)) }
-	advertised := cfg.advertised(clients[0])
+	advertised := cfg.advertised(clients)
 
 	m := metrics.New(cfg.Metrics == "extensive")
 	store := kv.New(kv.Options{
@@ -131,8 +138,15 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
-	s := newServer(cfg, node, store, cb, auth, tracer, address.NetworkOf(ctx))
+	s := newServer(cfg, node, store, cb, auth, added, tracer, address.NetworkOf(ctx))
+	s.library = node
 	s.advertise, _, _ = strings.Cut(advertised, ",")
+	if cfg.Registerer != nil {
+		if s.unregister, err = m.Register(cfg.Registerer); err != nil {
+			err = invalid("Config.Registerer: %w; each server in a registry needs its own value of a label", err)
+			return nil, errors.Join(err, closePorts(), s.discard())
+		}
+	}
 	s.serve(clients, monitoring)
 	return s, nil
 }
@@ -140,7 +154,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 // newServer returns a server that isn't running yet. tracer is nil if tracing is off.
 func newServer(
 	cfg Config, node member, store *kv.Store, cb *callbacks,
-	auth etcdapi.Authentication, tracer *tracing.Tracer, network address.Network,
+	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer, network address.Network,
 ) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
 	if tracer != nil {
@@ -148,8 +162,11 @@ func newServer(
 	}
 	log := cmp.Or(cfg.Node.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
-		port: port{log: log, metrics: cb.metrics, inProcess: gateway.NewInProcess()},
-		cfg:  cfg, store: store, callbacks: cb, tracer: tracer,
+		port: port{
+			log: log, metrics: cb.metrics, inProcess: gateway.NewInProcess(),
+			local: bufconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
+		},
+		cfg: cfg, store: store, callbacks: cb, tracer: tracer,
 		done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
@@ -170,7 +187,7 @@ func newServer(
 		CheckData: s.services.CheckData,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(),
-		Budget:     s.budget, Relay: s.relay,
+		Budget:     s.budget, Relay: s.relay, Exempt: added.hasMethod,
 	}
 	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {
@@ -193,15 +210,28 @@ func newServer(
 	if tracer != nil {
 		s.http.Handler = tracing.ForwardHeaders(s.http.Handler)
 	}
-	s.http.Handler = &grpcHandler{s, s.http.Handler}
+	s.http.Handler = &grpcHandler{s, s.withCustomRoutes(s.http.Handler, web.CheckHost)}
 	s.monitoring = s.newHTTP(s.monitoringRoutes(values))
 	return s
+}
+
+// discard releases a server on which serve was not called, and closes its node.
+func (s *Server) discard() error {
+	s.stopRequests()
+	s.locks.Close()
+	s.gateway.Close()
+	s.inProcess.Close()
+	s.grpc.Stop()
+	err := s.node.Close()
+	s.endServices()
+	s.services.Close()
+	return err
 }
 
 // serve starts all goroutines. It is called once.
 func (s *Server) serve(clients, monitoring []*endpoint) {
 	s.services.Start(&s.callbacks.requests, s.admin) // before any request needs their routes
-	s.ports = listeners(clients)
+	s.ports = append(listeners(clients), s.local)
 	s.listener = listener.Split(listener.Config{
 		Log: s.log, MaxStreams: s.cfg.GRPC.MaxConcurrentStreams, GRPCBytes: &s.grpcBytes, HTTPBytes: &s.httpBytes,
 	}, s.ports...)
@@ -240,6 +270,9 @@ func (s *Server) stopWithNode() {
 	s.drain(ctx)
 	s.group.Wait()
 	s.services.Close()
+	if s.unregister != nil {
+		s.unregister()
+	}
 	s.err = s.node.Err()
 	close(s.done)
 }
@@ -254,7 +287,8 @@ func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 
 // Stop stops the server. The node transfers leadership, and requests in flight may
 // finish until ctx ends. Idle streams, and responses that clients don't read, are
-// ended within a second. The node remains a member.
+// ended within a second. Requests to Config.HTTPHandlers get at most
+// Config.RequestTimeout. The node remains a member.
 func (s *Server) Stop(ctx context.Context) error {
 	s.leaving.Store(true)
 	s.node.HandOver(ctx) // before requests are refused, so that clients lose no time
@@ -296,7 +330,7 @@ func (s *Server) Status() *cluster.Status { return s.node.Status() }
 func (s *Server) Why() []event.Reason { return s.node.Why() }
 
 // ClientAddr returns the address for clients: host:port, or https://host:port if the
-// port speaks TLS.
+// port speaks TLS. It is empty with Config.NoClientPort.
 func (s *Server) ClientAddr() string { return s.advertise }
 
 // PeerAddr returns the address for other members.

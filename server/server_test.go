@@ -238,7 +238,7 @@ func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
 	cb.addTo(&cfg.Node)
-	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, nil, address.NetworkOf(t.Context()))
+	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil, address.NetworkOf(t.Context()))
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {

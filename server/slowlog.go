@@ -15,7 +15,8 @@ const slowLogInterval = time.Second
 
 // slowLog logs slow gRPC calls. It is safe for concurrent use.
 type slowLog struct {
-	log *slog.Logger
+	log    *slog.Logger
+	exempt func(method string) bool // reports the methods that are never logged; may be nil
 
 	mu      sync.Mutex
 	last    time.Time
@@ -27,6 +28,9 @@ type slowLog struct {
 func (l *slowLog) add(ctx context.Context, method string, req any, took time.Duration, err error) {
 	if method == "/v3lockpb.Lock/Lock" || method == "/v3electionpb.Election/Campaign" {
 		return // their purpose is to wait
+	}
+	if l.exempt != nil && l.exempt(method) {
+		return
 	}
 	l.mu.Lock()
 	now := time.Now()

@@ -86,6 +86,9 @@ func ruleOf(method string, req any) rule {
 // admitUnary checks that there is a leader if the client requires one, the permission of
 // the caller, and the quota of the store.
 func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if s.cfg.Exempt(info.FullMethod) {
+		return next(ctx, req)
+	}
 	if !s.hasLeader() && requiresLeader(ctx) {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
@@ -99,6 +102,9 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 }
 
 func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if s.cfg.Exempt(info.FullMethod) {
+		return next(srv, stream)
+	}
 	if err := s.admit(stream.Context(), info.FullMethod, nil); err != nil {
 		return err
 	}

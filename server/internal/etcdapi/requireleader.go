@@ -31,7 +31,7 @@ func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status(
 // started first waits for a leader: etcd's client ends a watch on a "no leader" error, and
 // Kubernetes would then list all objects again.
 func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if !requiresLeader(stream.Context()) {
+	if !requiresLeader(stream.Context()) || s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
 	}
 	if err := s.waitUntilReady(stream.Context()); err != nil {

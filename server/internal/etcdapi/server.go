@@ -121,6 +121,10 @@ type Config struct {
 	// Relay returns the relay that has made the call of a handler's context, or nil. Optional.
 	Relay func(context.Context) Relay
 
+	// Exempt reports whether a gRPC method belongs to another service on the same server. Its calls need
+	// no leader and no permission. Optional.
+	Exempt func(method string) bool
+
 	// CheckData returns an error if this member is known to hold wrong data. It may be nil.
 	CheckData func() error
 }
@@ -157,6 +161,9 @@ func New(cfg Config) *Server {
 	cfg.ProgressInterval = max(cmp.Or(cfg.ProgressInterval, DefaultProgressInterval), minProgressInterval)
 	cfg.ElectionTimeout = cmp.Or(cfg.ElectionTimeout, time.Second)
 	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, kv.MaxTxnOps)
+	if cfg.Exempt == nil {
+		cfg.Exempt = func(string) bool { return false }
+	}
 	if cfg.Budget == nil {
 		cfg.Budget = budget.New(budget.DefaultLimit, slog.New(slog.DiscardHandler))
 	}

@@ -46,9 +46,7 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok { // the path in etcd 3.3
 		r.URL.Path = "/v3/" + rest
 	}
-	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
-		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\n"+
-			"DNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
+	if !a.CheckHost(w, r) {
 		return
 	}
 	origin := r.Header.Get("Origin")
@@ -85,6 +83,16 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	a.next.ServeHTTP(w, r)
+}
+
+// CheckHost reports whether the Host header of a request is allowed. If it is not, CheckHost responds.
+func (a *Access) CheckHost(w http.ResponseWriter, r *http.Request) bool {
+	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
+		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\n"+
+			"DNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
+		return false
+	}
+	return true
 }
 
 // fromOtherSite reports whether r is a state-changing request from an origin that p
