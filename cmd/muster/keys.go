@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) putCommand() *cobra.Command {
-	return a.clientCommand(&cobra.Command{
+	return a.serverCommand(&cobra.Command{
 		Use:   "put KEY VALUE",
 		Short: "Write a key; with - as the value, read it from standard input",
 		Args:  wantArgs(2, 2),
@@ -53,7 +53,7 @@ func (a *app) putCommand() *cobra.Command {
 
 func (a *app) delCommand() *cobra.Command {
 	var prefix bool
-	cmd := a.clientCommand(&cobra.Command{
+	cmd := a.serverCommand(&cobra.Command{
 		Use:   "del KEY",
 		Short: "Delete a key, or with --prefix all keys that begin with KEY",
 		Args:  wantArgs(1, 1),
@@ -106,7 +106,7 @@ type keyValue struct {
 func (a *app) getCommand() *cobra.Command {
 	var prefix bool
 	req := &pb.RangeRequest{}
-	cmd := a.clientCommand(&cobra.Command{
+	cmd := a.serverCommand(&cobra.Command{
 		Use:   "get KEY",
 		Short: "Read a key, or with --prefix all keys that begin with KEY",
 		Args:  wantArgs(1, 1),

@@ -77,7 +77,7 @@ func isPlainRemote(endpoint string) bool {
 func (a *app) migrationCommand(cmd *cobra.Command, run func(context.Context, *session, []string) error) *cobra.Command {
 	c := client.New(cmd.Flags())
 	c.ExplicitTLS = true
-	return a.commandWith(c, cmd, run)
+	return a.commandWith(c, cmd, needsServer(run))
 }
 
 func (a *app) migrateStatusCommand() *cobra.Command {

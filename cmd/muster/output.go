@@ -83,6 +83,19 @@ func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s 
 	return a.commandWith(client.New(cmd.Flags()), cmd, run)
 }
 
+// needsServer wraps the function of a command that a program which embeds only the library can't serve, so
+// that its error says so.
+func needsServer(run func(context.Context, *session, []string) error) func(context.Context, *session, []string) error {
+	return func(ctx context.Context, s *session, args []string) error {
+		return s.ExplainLibrary(ctx, run(ctx, s, args))
+	}
+}
+
+// serverCommand is like clientCommand, for a command that needs etcd's API.
+func (a *app) serverCommand(cmd *cobra.Command, run func(ctx context.Context, s *session, args []string) error) *cobra.Command {
+	return a.clientCommand(cmd, needsServer(run))
+}
+
 // commandWith is like clientCommand, but takes a client whose flags are already registered.
 func (a *app) commandWith(c *client.Client, cmd *cobra.Command, run func(context.Context, *session, []string) error) *cobra.Command {
 	s := &session{c, a.newOutput(cmd.Flags())}

@@ -31,7 +31,7 @@ create a new cluster from it.`,
 }
 
 func (a *app) snapshotSaveCommand() *cobra.Command {
-	return a.clientCommand(&cobra.Command{
+	return a.serverCommand(&cobra.Command{
 		Use:   "save FILE",
 		Short: "Save a snapshot of a running member to a new file",
 		Long: `Save a snapshot of a running member to FILE, which must not exist. The snapshot has

@@ -83,7 +83,7 @@ func (a *app) versionCommand() *cobra.Command {
 		if !cmd.Flags().Changed("endpoint") {
 			v.build = currentBuild()
 		} else if v.Versions, err = admin.Get[server.Versions](ctx, &s.Client.Client, "/version"); err != nil {
-			return err
+			return s.ExplainLibrary(ctx, err)
 		}
 		return s.print(v, func(w io.Writer) {
 			for _, line := range [][2]string{

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 	"time"
 
@@ -40,6 +41,7 @@ type Client struct {
 	// a certificate flag also enables TLS for endpoints without a scheme.
 	ExplicitTLS bool
 
+	routePrefix  string // empty, or a path without a slash at its end
 	timeout      time.Duration
 	certificates certificates
 	tls          *tls.Config
@@ -51,6 +53,7 @@ func New(flags *pflag.FlagSet) *Client {
 	c.Do = c.do
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"},
 		"client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
+	flags.StringVar(&c.routePrefix, "route-prefix", "", "path below which a program that embeds muster serves /v1/, such as /shards/7")
 	flags.StringVar(&c.User, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
 	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
 	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response")
@@ -69,6 +72,10 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint or MUSTER_ENDPOINT", secure); err != nil {
 		return err
 	}
+	if strings.ContainsAny(c.routePrefix, "?#:") {
+		return exit.Usagef("--route-prefix %q: want only a path, such as /shards/7", c.routePrefix)
+	}
+	c.routePrefix = strings.TrimSuffix(path.Join("/", c.routePrefix), "/")
 	if c.timeout <= 0 {
 		return exit.Usagef("--timeout %v: must be greater than zero", c.timeout)
 	}
@@ -107,10 +114,10 @@ func (c *Client) Timeout(ctx context.Context) (context.Context, context.CancelFu
 
 // do sends a request to the first endpoint that can be reached.
 func (c *Client) do(req *http.Request) (resp *http.Response, err error) {
-	path := req.URL.RequestURI()
+	uri := c.routePrefix + req.URL.RequestURI()
 	err = c.firstReachable(func(endpoint string) (err error) {
 		c.Addr, req.Host = endpoint, ""
-		if req.URL, err = url.Parse(cluster.URL(endpoint) + path); err != nil {
+		if req.URL, err = url.Parse(cluster.URL(endpoint) + uri); err != nil {
 			return exit.Usagef("endpoint %q: %v", endpoint, err)
 		}
 		// The request can be sent again, because a failure to connect leaves its body unread.
