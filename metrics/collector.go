@@ -43,7 +43,11 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	for _, m := range c.recorder.all {
 		m.Collect(out)
 	}
-	s := scrape{out, c.node.Status()}
+	st := *c.node.Status()
+	if st.State == "stopped" { // the status still names the last leader
+		st.Leader = 0
+	}
+	s := scrape{out, &st}
 	s.addStatus()
 	s.addMembers()
 	s.addTraffic(c.node.Traffic())

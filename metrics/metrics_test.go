@@ -104,7 +104,7 @@ func TestMetricsFollowTheLifeOfACluster(t *testing.T) {
 		f := newFixture(t, func(cfg *muster.Config) { cfg.SnapshotLogBytes = 4 << 10 })
 		f.start("n1")
 		time.Sleep(3 * time.Second)
-		f.want("n1", map[string]float64{"muster_member": 0, "etcd_server_has_leader": 0}, "muster_why")
+		f.want("n1", map[string]float64{"muster_member": 0, "etcd_server_has_leader": 0}, event.CodeSeedUnreachable)
 
 		f.start("n2", "n3")
 		f.Ready(ctx)
