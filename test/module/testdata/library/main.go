@@ -1,4 +1,4 @@
-// A program that embeds muster: one node, and a state machine that counts.
+// A program that embeds muster: one node with its routes for operators, and a state machine that counts.
 package main
 
 import (
@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net/http/httptest"
 	"os"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -36,7 +38,9 @@ func main() {
 	defer os.RemoveAll(dir)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node, err := muster.Start(ctx, muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true}, statemachine.InMemory(&counter{}))
+	cfg := muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true}
+	routes := admin.Attach(&cfg)
+	node, err := muster.Start(ctx, cfg, statemachine.InMemory(&counter{}))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -47,8 +51,14 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	web := httptest.NewServer(routes.ReadOnly(node))
+	defer web.Close()
+	status, err := (&admin.Client{Addr: web.URL}).ClusterStatus(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
 	if err := node.Close(); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("counted", n)
+	fmt.Println("counted", n, "with the leader", status.LeaderName)
 }
