@@ -59,7 +59,8 @@ func Attach(cfg *muster.Config) *Routes {
 
 // ReadOnly returns a handler for the path /v1/ that shows the cluster and refuses all changes. The
 // commands status, why, members, plan and policy work with it. The handler does not authenticate. It shows
-// names, addresses and events, but no commands and no state.
+// names, addresses and events, but no commands and no state. After the node has stopped, it serves only the
+// events and, if an error has stopped the node, the reason.
 func (r *Routes) ReadOnly(node *muster.Node) http.Handler {
 	h := r.newHandler(node)
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -82,7 +83,7 @@ func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
 	return protection.Handler(r.newHandler(node))
 }
 
-func (r *Routes) newHandler(node *muster.Node) *Handler {
+func (r *Routes) newHandler(node *muster.Node) http.Handler {
 	h := NewHandler(Config{
 		Node:        node,
 		Events:      &r.events,
@@ -97,7 +98,21 @@ func (r *Routes) newHandler(node *muster.Node) *Handler {
 		},
 	})
 	r.handler.Store(h)
-	return h
+	// A program's HTTP server may outlive its node, whose status then names an outdated leader.
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		reason := node.Err()
+		explains := req.URL.Path == "/v1/events" || req.URL.Path == "/v1/why" && reason != nil
+		if node.Status().State != "stopped" || explains {
+			h.ServeHTTP(w, req)
+			return
+		}
+		err := muster.ErrStopped
+		if reason != nil {
+			err = fmt.Errorf("%w: %w", err, reason)
+		}
+		code, response := h.errorResponse(err)
+		WriteJSON(w, code, response)
+	})
 }
 
 func deny(w http.ResponseWriter, message string) {

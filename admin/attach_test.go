@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -116,6 +117,34 @@ func TestOnlyReadWriteChangesTheCluster(t *testing.T) {
 		}
 		if _, err := clientOf(readWrite).Transfer(ctx, m.Name); err != nil || c.Leader(ctx).Name != m.Name {
 			t.Errorf("transfer: %v", err)
+		}
+	})
+}
+
+func TestStoppedNodeShowsNoOutdatedStatus(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		c, routes := attached(t, nil)
+		time.Sleep(time.Second) // the leader knows its followers' progress after a tick
+		removed := clientOf(routes["n3"].ReadWrite(c.Member("n3").Node))
+		if _, err := removed.Leave(ctx, true); err != nil {
+			t.Fatal(err)
+		}
+		c.Until(ctx, "n3 has stopped", func() bool { return c.Member("n3").Err() != nil })
+		_, err := removed.ClusterStatus(ctx)
+		wantCode(t, err, admin.CodeRemoved)
+		if why, err := removed.Why(ctx); err != nil || len(why.Reasons) != 1 {
+			t.Errorf("why: %+v, %v", why, err)
+		}
+
+		closed := clientOf(routes["n1"].ReadOnly(c.Member("n1").Node))
+		c.Crash("n1")
+		_, err = closed.Status(ctx)
+		wantCode(t, err, admin.CodeStopped)
+		_, err = closed.Why(ctx)
+		wantCode(t, err, admin.CodeStopped)
+		if events, err := admin.Get[[]any](ctx, closed, "/v1/events"); err != nil || len(events) == 0 {
+			t.Errorf("events: %v, %v", events, err)
 		}
 	})
 }
