@@ -92,6 +92,7 @@ func (s scrape) addStatus() {
 	s.add(hasLeader, flag(st.Leader != 0))
 	s.add(isLeader, flag(s.leads()))
 	s.add(isLearner, flag(st.Self.Role == cluster.Learner))
+	s.add(appVersion, float64(st.Features.AppVersion()))
 	s.add(term, float64(st.Term))
 	s.add(committed, float64(st.Committed))
 	s.add(applied, float64(st.Applied))

@@ -51,6 +51,8 @@ var (
 		"The total number of consensus proposals applied.")
 	pending = gauge("etcd_server_proposals_pending",
 		"The current number of pending proposals to commit.")
+	appVersion = gauge("muster_required_app_version",
+		"The application version that the cluster requires; 0 if it requires none.")
 	why = gauge("muster_why",
 		"Number of reasons with this code that `muster why` currently reports.", "code")
 	conflict = gauge("muster_cluster_conflict",
