@@ -60,7 +60,9 @@ func invalidFields(file string) []invalidValues {
 		{"PeerListen", nil, []any{"a", ":1", "a:65536", "*:1", "a:1,A:1", "a\xff:1", long + ":1"}},
 		{"PeerAdvertise", nil, []any{"a", "0.0.0.0:1", "224.0.0.1:1", "a:0", "a:00", "a:1,b:1", "$(HOST):1", long + ":1"}},
 		{"ClientAdvertise", nil, []any{"a", "[::]:1", "a:0", "unix://", "unix://\xff", tooLong + ":1"}},
-		{"Seeds", joins, []any{[]string{}, []string{"a"}, []string{"a:00"}, []string{"a:1", "a:1"}, []string{"\xff:1"}, []string{tooLong + ":1"}}},
+		{"Seeds", joins, []any{
+			[]string{}, []string{"a"}, []string{"a:00"}, []string{"a:1", "a:1"}, []string{"\xff:1"}, []string{tooLong + ":1"},
+		}},
 		{"Expect", seeded, []any{-1, 1, 33}},
 		{"Discovery", nil, []any{[]discovery.Provider{nil}, []discovery.Provider{(*static.Provider)(nil)}}},
 		{"Single", settings{"Seeds": []string{"a:1"}}, []any{true}},

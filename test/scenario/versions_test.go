@@ -3,6 +3,8 @@ package scenario_test
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -141,5 +143,30 @@ func TestRequiredVersionSurvivesForceNew(t *testing.T) {
 		c.Wipe("n2")
 		c.Start("n2")
 		c.Until(ctx, "n2 is refused", func() bool { return why(c.Member("n2"), "seed_refuses", "application version 2") })
+	})
+}
+
+// The record of the required version is in the state file. A member that has lost that file is
+// still refused if it is too old, and records the version again when it is repaired.
+func TestRequiredVersionSurvivesARepair(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, versions := t.Context(), map[string]int{"n1": 2, "n2": 2, "n3": 2}
+		c := startCluster(t, withVersions(versions))
+		requireVersion(t, c.Member("n1"), 2)
+		c.Crash("n3")
+		if err := os.Truncate(filepath.Join(c.Dir("n3"), "state"), 10); err != nil {
+			t.Fatal(err)
+		}
+		versions["n3"] = 1
+		c.Start("n3")
+		c.Until(ctx, "n3 is refused", func() bool { return why(c.Member("n1"), "peer_refused", "n3", "application version 2") })
+		versions["n3"] = 2
+		c.Restart("n3")
+		c.Ready(ctx)
+		checkRequired(t, c, 2)
+		c.Crash("n3")
+		versions["n3"] = 1
+		_, err := c.TryStart("n3")
+		checkError(t, err, muster.ErrData, "application version 2")
 	})
 }
