@@ -184,7 +184,7 @@ func (c *Cluster) save(m *Member) (saved, error) {
 	if err != nil {
 		return saved{}, err
 	}
-	defer os.RemoveAll(dir)
+	defer func() { _ = os.RemoveAll(dir) }() // the end of the test deletes what remains
 	if err := m.Machine.Checkpoint(dir); err != nil {
 		return saved{}, err
 	}
