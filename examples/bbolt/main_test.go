@@ -17,6 +17,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/race"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -174,6 +175,9 @@ func filled(t *testing.T, value string) (s *store, checkpoint string) {
 // TestDamageIsFound damages each page in several ways. The store must then report the damage, or
 // be intact because the page was unused.
 func TestDamageIsFound(t *testing.T) {
+	if race.Enabled {
+		t.Skip("the pointer checks of the race detector end the process when bbolt reads a damaged page")
+	}
 	s, checkpoint := filled(t, strings.Repeat("v", 50))
 	want, file, size, found := must(dump(s)), must(os.ReadFile(filepath.Join(checkpoint, dbFile))), os.Getpagesize(), 0
 	for page := size; page < len(file); page += size {
