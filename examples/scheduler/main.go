@@ -12,7 +12,7 @@
 //	curl -X POST 127.0.0.1:8082/workers/w1/done/0                     # wait for a job
 //	curl -X POST 127.0.0.1:8082/workers/w1/done/1                     # finish job 1, wait for the next
 //	curl 127.0.0.1:8083/jobs/1                                        # read a job; DELETE cancels it
-//	muster status --endpoints 127.0.0.1:8081
+//	muster status --endpoint 127.0.0.1:8081
 package main
 
 import (

@@ -54,9 +54,9 @@ func (s *State) Apply(c Command, info typed.Info) (Job, error) { // glue
 		}
 		s.setStatus(c.Job.ID, "canceled")
 	case "ready": // a worker is new, or has finished a job
-		if s.Workers[c.Job.Worker] == c.Job.ID {
+		if running := s.Workers[c.Job.Worker]; running == 0 || running == c.Job.ID {
 			s.Workers[c.Job.Worker] = 0
-			s.setStatus(c.Job.ID, "done")
+			s.setStatus(running, "done")
 		}
 	case "assign":
 		for _, worker := range s.overdue(info.Time) {
