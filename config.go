@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/node"
 )
 
 // Config is the configuration of a node. The zero value of a field means the stated default.
@@ -103,9 +104,9 @@ type Config struct {
 	HashInterval time.Duration
 
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older
-	// log is deleted. Default 64 MiB. If the last snapshot was larger, its size applies
-	// instead, unless the state machine is [statemachine.Sized]. The members take their
-	// snapshots at different times.
+	// log is deleted. Default 64 MiB. If the last snapshot was larger than that and than 1 MiB,
+	// its size applies instead, unless the state machine is [statemachine.Sized]. The members
+	// take their snapshots at different times.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 1024.
 	// Default: no limit.
@@ -141,7 +142,8 @@ type Config struct {
 	// Confidential reports whether the state machine now restricts who may read its data. While
 	// it returns true, the default of Policy.Join is [cluster.JoinApproved]. The default stays
 	// open, with a warning, in a cluster whose data was confidential before its members set this
-	// field. Confidential is called concurrently with the state machine and must not block.
+	// field. Confidential is called concurrently with the state machine and must not block,
+	// nor call a method of the node that takes a context.
 	// Default: never.
 	Confidential func() bool
 
@@ -164,13 +166,15 @@ type Config struct {
 	// Logger gets one line for each event on which an operator may want to act. Default: none.
 	Logger *slog.Logger
 	// OnLogSync is called with the duration of each sync of the log. All writes wait for it, so
-	// it must return at once.
+	// it must return at once, and must not call a method of the node that takes a context.
 	OnLogSync func(time.Duration)
 	// OnRoundTrip is called with the round-trip time of the first message on each new
 	// connection to another member. The node makes such a connection at least every five
 	// seconds, to each member in turn. OnRoundTrip must not block.
 	OnRoundTrip func(to cluster.NodeID, took time.Duration)
-	// OnEvent is called for each event, in order, by one goroutine. It must return soon.
+	// OnEvent is called for each event, in order, by one goroutine. [Node.Status] already shows
+	// what the event reports, or a later state. OnEvent may call any method of the node, but later
+	// events wait in memory until it returns. It may be called before Start returns.
 	OnEvent func(event.Event)
 }
 
@@ -190,9 +194,6 @@ func (c Config) tokens() (out [][]byte) {
 	return out
 }
 
-// proposalOverhead is the size that package node adds to that of a pending command.
-const proposalOverhead = 64
-
 // withDefaults returns a copy of c with all defaults filled in.
 func (c Config) withDefaults() Config {
 	c = c.withPlainAddresses()
@@ -205,8 +206,8 @@ func (c Config) withDefaults() Config {
 	// Every command that is not too large must fit in MaxPendingBytes. Otherwise its caller would
 	// get ErrOverloaded, and try again for ever.
 	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, 256<<20)
-	c.MaxCommandBytes = cmp.Or(c.MaxCommandBytes, int(min(4<<20, c.MaxPendingBytes-proposalOverhead)))
-	c.MaxPendingBytes = max(c.MaxPendingBytes, int64(c.MaxCommandBytes)+proposalOverhead)
+	c.MaxCommandBytes = cmp.Or(c.MaxCommandBytes, int(min(4<<20, c.MaxPendingBytes-node.ProposalOverhead)))
+	c.MaxPendingBytes = max(c.MaxPendingBytes, int64(c.MaxCommandBytes)+node.ProposalOverhead)
 	if c.Network == nil {
 		c.Network = transport.TCP{}
 	}

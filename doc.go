@@ -12,6 +12,9 @@
 //		Seeds:      []string{"10.0.0.1:2380", "10.0.0.2:2380", "10.0.0.3:2380"},
 //	}, statemachine.InMemory(&counter))
 //
+// Package typed does the encoding, locking and retrying for a state that is a Go value, and is the
+// best start for most programs. docs/library.md is the guide.
+//
 // Work that only the leader may do runs in [Node.Lead]. Members send each other requests with
 // [Node.Ask] and [RequestMux].
 //
@@ -19,5 +22,6 @@
 //
 // A call that changes the cluster or its state has one of three outcomes: it happened (the
 // error is nil), it is unknown whether it happened ([ErrUnknownOutcome]), or it did not
-// happen (any other error).
+// happen (any other error). An error that a context has caused also matches the context's error.
+// A call whose context has already ended changes nothing.
 package muster

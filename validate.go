@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/musterhq/muster/discovery"
+	"github.com/musterhq/muster/internal/node"
 )
 
 // Validate returns an [ErrConfig] that lists all faults of the configuration, or nil. It
@@ -208,8 +209,8 @@ func (c Config) checkSizes(fault func(string, ...any)) {
 	}
 	switch {
 	case c.MaxPendingBytes == 0:
-	case c.MaxPendingBytes <= proposalOverhead:
-		fault("Config.MaxPendingBytes %d: no command would fit; want more than %d", c.MaxPendingBytes, proposalOverhead)
+	case c.MaxPendingBytes <= node.ProposalOverhead:
+		fault("Config.MaxPendingBytes %d: no command would fit; want more than %d", c.MaxPendingBytes, node.ProposalOverhead)
 	case c.MaxPendingBytes < int64(c.MaxCommandBytes):
 		fault("Config.MaxPendingBytes %d: at least Config.MaxCommandBytes (%d)", c.MaxPendingBytes, c.MaxCommandBytes)
 	}

@@ -17,5 +17,8 @@ func (FeatureRequired) Kind() string { return "feature_required" }
 
 // Text implements [Event].
 func (e FeatureRequired) Text() string {
+	if v := e.Feature.AppVersion(); v > 0 {
+		return fmt.Sprintf("the cluster now requires application version %d: no member can go back to a lower one", v)
+	}
 	return fmt.Sprintf("the cluster now requires the feature %q: no member can go back to a release without it", e.Feature)
 }

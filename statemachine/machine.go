@@ -26,6 +26,9 @@ type Result any
 // optional interfaces may be called concurrently. If the program reads the
 // state directly, the machine has to synchronise those reads with Apply.
 //
+// The methods must not wait for their own node: Propose, ReadIndex and the other calls that
+// would wait for the state machine return ErrInCallback of package muster.
+//
 // An error from any method except Open stops the node, because a command that
 // failed can't be skipped. See [ErrDamaged] for damaged files.
 type Machine interface {

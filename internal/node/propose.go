@@ -14,6 +14,9 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
+// ProposalOverhead is the size in bytes that a pending command counts in addition to its own.
+const ProposalOverhead = 64
+
 // proposal is a command whose caller waits for the result.
 type proposal struct {
 	cmd      []byte
@@ -51,7 +54,7 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 	if n.live.view.Load().CutOff {
 		return nil, errCutOff
 	}
-	size := int64(len(cmd)) + 64
+	size := int64(len(cmd)) + ProposalOverhead
 	if n.pending.Add(size) > n.cfg.MaxPendingBytes {
 		n.pending.Add(-size)
 		return nil, ErrOverloaded

@@ -158,7 +158,7 @@ func TestCloseInCallback(t *testing.T) {
 					t.Fatal(err)
 				}
 				node.Store(n1.Node)
-				go n1.Lead(ctx, func(context.Context, uint64) { called("n1", "Lead") }) //nolint:errcheck // it ends with the node
+				go n1.Lead(ctx, func(context.Context, uint64) { called("n1", "Lead") })
 				propose(t, n2, "x")
 				_, _ = n2.Ask(within(t, time.Second), id(n1), []byte("x")) // n1 may be closed
 				time.Sleep(200 * time.Millisecond)                         // the new leader has heard from n1

@@ -119,6 +119,7 @@ func TestRestoredClusterKeepsItsRequirements(t *testing.T) {
 		c.Start()
 		c.Ready(ctx, "n1", "n2")
 		c.Until(ctx, "n3 is refused", func() bool { return why(c.Member("n1"), "peer_refused", "n3", "application version 2") })
+		c.Until(ctx, "n3 knows why", func() bool { return why(c.Member("n3"), "seed_refuses", "application version 2") })
 		versions["n3"] = 2
 		c.Restart("n3")
 		c.Ready(ctx)

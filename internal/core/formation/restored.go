@@ -160,5 +160,9 @@ func (f *Formation) explainRestored(x wire.Identity) event.Reason {
 	if f.isLive(x) {
 		return diagnose.About(x.NodeID, x.PeerAddr, diagnose.WaitingForRestoredNode(node, x.Name))
 	}
+	if p := f.find(x.PeerAddr); p != nil && p.refusal != nil && p.refusal.Code == wire.RefusedFeature {
+		fix := diagnose.Fix(p.refusal.Code, f.cfg.Self.Name)
+		return diagnose.About(x.NodeID, x.PeerAddr, diagnose.SeedRefuses(node, p.refusal.Reason, fix))
+	}
 	return diagnose.About(x.NodeID, x.PeerAddr, diagnose.RestoredNodeMissing(node))
 }

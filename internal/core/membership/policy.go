@@ -39,7 +39,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 		if d = cmp.Or(d, otherwise); d < 0 {
 			return 0
 		}
-		return int(min((d+tick-1)/tick, math.MaxInt32))
+		return int(min((min(d, math.MaxInt64-tick)+tick-1)/tick, math.MaxInt32))
 	}
 	return Policy{
 		TargetVoters:       p.TargetVoters,

@@ -32,6 +32,8 @@ func TestPolicyOf(t *testing.T) {
 			Policy{StabilityTicks: 10, Tick: tick}},
 		{cluster.Policy{Stability: 1, JoinExpiry: 101 * ms, DeadAfter: 2 * s, RemoveAfter: 1000 * 365 * 24 * 3600 / 4 * s},
 			Policy{StabilityTicks: 1, LearnerExpiryTicks: 2, DeadTicks: 20, RemoveTicks: 1<<31 - 1, Tick: tick}},
+		{cluster.Policy{Stability: 1<<63 - 1},
+			Policy{StabilityTicks: 1<<31 - 1, LearnerExpiryTicks: 6000, DeadTicks: 300, RemoveTicks: 864000, Tick: tick}},
 		{cluster.Policy{TargetVoters: 3, Floor: 1, LeaderZones: []string{"a"}},
 			Policy{TargetVoters: 3, MinVoters: 1, LeaderZones: []string{"a"}, StabilityTicks: 10,
 				LearnerExpiryTicks: 6000, DeadTicks: 300, RemoveTicks: 864000, Tick: tick}},
