@@ -7,6 +7,13 @@
 // order, so a state machine must be deterministic.
 package statemachine
 
+import "errors"
+
+// ErrUnsavable is for a Checkpoint or Save method to wrap if the present state can't be written, but
+// a later one may be. The node then keeps its log, reports the error in Why, and tries again. Any
+// other error stops the node.
+var ErrUnsavable = errors.New("the state can't be saved")
+
 // Entry is one committed command.
 type Entry struct {
 	Index   uint64 // index of the Raft entry that contains the command; several commands may share one
@@ -30,7 +37,7 @@ type Result any
 // would wait for the state machine return ErrInCallback of package muster.
 //
 // An error from any method except Open stops the node, because a command that
-// failed can't be skipped. See [ErrDamaged] for damaged files.
+// failed can't be skipped. See [ErrDamaged] and [ErrUnsavable] for special cases.
 type Machine interface {
 	// Open loads the state from dir, an existing directory that only the
 	// machine uses. It returns the index up to which all entries are part of

@@ -37,7 +37,7 @@
 // Values are encoded by their methods MarshalBinary and UnmarshalBinary if they have them, and
 // otherwise by [Options.Codec] or as JSON. [Start] refuses types of which JSON would lose a part,
 // such as unexported fields and interfaces. With JSON, strings must be valid UTF-8 and numbers
-// finite. A member that can't encode its state stops.
+// finite. While the state can't be encoded, the members take no snapshots, and Why of the node says so.
 //
 // These methods are optional:
 //

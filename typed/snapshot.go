@@ -10,6 +10,8 @@ import (
 	"math"
 	"reflect"
 	"slices"
+
+	"github.com/musterhq/muster/statemachine"
 )
 
 // contents is everything that is replicated: the application's state, and what this package adds.
@@ -46,7 +48,7 @@ const (
 func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 	state, err := p.states.encode(c.state)
 	if err != nil {
-		return fmt.Errorf("encode %v: %w", reflect.TypeFor[S](), err)
+		return fmt.Errorf("%w: encode %v: %w", statemachine.ErrUnsavable, reflect.TypeFor[S](), err)
 	}
 	out := bufio.NewWriter(w) // keeps the first error for Flush
 	write := func(b []byte) { _, _ = out.Write(b) }

@@ -210,7 +210,9 @@ func checkpointError(index uint64, err error) error {
 }
 
 // canRetryCheckpoint reports whether the member continues after this error of a checkpoint.
-func canRetryCheckpoint(err error) bool { return diskio.IsFull(err) || errors.Is(err, ErrCaptureBusy) }
+func canRetryCheckpoint(err error) bool {
+	return diskio.IsFull(err) || errors.Is(err, ErrCaptureBusy) || errors.Is(err, statemachine.ErrUnsavable)
+}
 
 func (a *Applier) restore(j ApplyJob) error {
 	if err := a.Machine.Restore(j.Restore.Dir(), j.Restore.Index); err != nil {
