@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/cluster"
@@ -81,6 +82,13 @@ func (b *runtime) Dropped(d replica.Dropped) {
 		if p := b.waiters.take(d.First + i); p != nil {
 			p.Finish(nil, err)
 		}
+	}
+}
+
+// Unknown implements member.Watcher.
+func (b *runtime) Unknown(seq uint64) {
+	if p := b.waiters.take(seq); p != nil {
+		p.Finish(nil, fmt.Errorf("%w: this member has skipped to a snapshot, which may contain the command", ErrUnknownOutcome))
 	}
 }
 

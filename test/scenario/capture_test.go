@@ -2,6 +2,7 @@ package scenario_test
 
 import (
 	"encoding/binary"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -11,8 +12,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/typed"
 )
 
 // counter is a state in memory that counts commands.
@@ -167,6 +170,60 @@ func TestSnapshotsAreStaggeredAndGrowWithTheState(t *testing.T) {
 			if saves[i]-saves[i-1] < 3 {
 				t.Fatalf("two members have taken a snapshot at about the same time: %v", saves)
 			}
+		}
+	})
+}
+
+// A command can lead to a state that can't be encoded. If that stopped the members, it would stop
+// all of them at every start.
+func TestUnsavableStateKeepsRunning(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, cfg := t.Context(), mustertest.New(t, mustertest.Options{Founders: 1}).Config("n1")
+		cfg.SnapshotLogBytes = 1
+		type state struct{ Inverse float64 }
+		r, err := typed.Start(ctx, cfg, func(s *state, x float64, _ typed.Info) (bool, error) { s.Inverse = 1 / x; return true, nil }, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Node().Close()
+		for _, x := range []float64{0, 2} {
+			if _, err := r.Submit(ctx, x); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(3 * time.Second)
+			reasons := mustertest.Reasons(r.Node().Why())
+			if failed := slices.Contains(reasons, event.CodeSnapshotFailed); failed != (x == 0) || r.Node().Err() != nil {
+				t.Errorf("with the state 1/%v: got the reasons %v", x, reasons)
+			}
+		}
+	})
+}
+
+func TestCommandSkippedByASnapshotHasAnUnknownOutcome(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startCluster(t, counters{}.options(1<<10, func(_ string, c *counter) statemachine.Memory { return c }))
+		leader := c.Leader(ctx)
+		c.Isolate(leader.Name)
+		result := make(chan error, 1)
+		go func() {
+			_, err := leader.Propose(ctx, []byte("x"))
+			result <- err
+		}()
+		c.Until(ctx, "the leader steps down", func() bool { return leader.Status().Leader == 0 })
+		next := c.Leader(ctx)
+		c.Until(ctx, "the old leader needs a snapshot", func() bool {
+			proposeMany(t, next, "x", 1, 500)
+			return next.Status().First > leader.Status().Last+1
+		})
+		c.Heal()
+		select {
+		case err := <-result:
+			if !errors.Is(err, muster.ErrUnknownOutcome) {
+				t.Errorf("got %v, want an unknown outcome", err)
+			}
+		case <-time.After(10 * time.Second):
+			t.Error("Propose still waits")
 		}
 	})
 }

@@ -16,6 +16,7 @@ type Effects struct {
 	Apply     []Apply           // for the applier
 	Snapshots []*raftpb.Message // MsgSnap: send the snapshot, then call SnapshotSent
 	Dropped   []Dropped         // commands that were not applied and never will be
+	Unknown   []uint64          // numbers of commands that will get no result, but that a snapshot may contain
 	Reads     []ReadDone
 	Replies   []Reply
 	// OwnChanges are membership changes about this member itself, to be sent to the

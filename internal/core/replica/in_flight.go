@@ -16,6 +16,10 @@ import (
 // higher number.
 type inFlight struct {
 	spans []span // ascending, none empty
+
+	// Commands with a lower number were in flight when a snapshot was installed. The snapshot
+	// doesn't show whether it contains them, so they are never known to be dropped.
+	unknownBelow uint64
 }
 
 // span is the range [first, end) of sequence numbers of commands that were proposed in
@@ -95,6 +99,19 @@ func (r *Replica) resolveInFlight(e *raftpb.Entry) error {
 
 func (r *Replica) reportDropped(spans []span, overloaded bool) {
 	for _, s := range spans {
-		r.out.Dropped = append(r.out.Dropped, Dropped{First: s.first, Count: s.end - s.first, Overloaded: overloaded})
+		for ; s.first < min(s.end, r.proposals.inFlight.unknownBelow); s.first++ {
+			r.out.Unknown = append(r.out.Unknown, s.first)
+		}
+		if s.first < s.end {
+			r.out.Dropped = append(r.out.Dropped, Dropped{First: s.first, Count: s.end - s.first, Overloaded: overloaded})
+		}
+	}
+}
+
+// skipInFlight handles the installation of a snapshot whose last entry has the given term.
+func (r *Replica) skipInFlight(term uint64) {
+	if f := &r.proposals.inFlight; len(f.spans) > 0 {
+		f.unknownBelow = f.spans[len(f.spans)-1].end
+		r.reportDropped(f.takeBefore(term), false)
 	}
 }

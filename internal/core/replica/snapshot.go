@@ -32,7 +32,7 @@ func (r *Replica) adopt(s *raftpb.Snapshot) error {
 	r.storage.conf = meta.GetIndex()
 	r.conf = raftpb.EnsureConfState(meta.GetConfState())
 	r.applied = meta.GetIndex()
-	r.proposals.inFlight = inFlight{} // their outcome is unknown: the snapshot doesn't show which commands it contains
+	r.skipInFlight(meta.GetTerm())
 	r.out.MembershipChanged = true
 	return nil
 }

@@ -271,6 +271,9 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	for _, d := range eff.Dropped {
 		m.runtime.Dropped(d)
 	}
+	for _, seq := range eff.Unknown {
+		m.runtime.Unknown(seq)
+	}
 	if eff.MembershipChanged && len(eff.Reads)+len(eff.Replies) > 0 {
 		m.publish() // the callers may read the membership as soon as they continue
 	}

@@ -53,6 +53,7 @@ type Watcher interface {
 	Changed(*View)
 	Progress(applied, committed uint64) // called after each round of effects
 	Dropped(replica.Dropped)
+	Unknown(seq uint64) // see [replica.Effects.Unknown]
 	ReadDone(replica.ReadDone)
 	Emit(event.Event)
 	Warn(text string, err error) // the member continues

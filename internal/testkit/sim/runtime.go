@@ -203,6 +203,9 @@ func (p *process) Dropped(d replica.Dropped) {
 	}
 }
 
+// Unknown implements member.Watcher. The client finds out by its timeout.
+func (p *process) Unknown(seq uint64) { delete(p.waiting, seq) }
+
 // ReadDone implements member.Watcher.
 func (p *process) ReadDone(r replica.ReadDone) {
 	if a := p.reading[r.Token]; a != nil {
