@@ -48,7 +48,7 @@ type size struct {
 func parse(args []string) (settings, error) {
 	var s settings
 	f := flag.NewFlagSet("bench-groups", flag.ContinueOnError)
-	sizes := f.String("groups", "100,300,1000,1000@1s", "numbers of groups, each optionally with a heartbeat interval instead of 100ms")
+	sizes := f.String("groups", "100,200,400,600@500ms", "numbers of groups, each optionally with a heartbeat interval instead of 100ms")
 	f.IntVar(&s.starts, "starts", 64, "how many groups form at once, per 100ms of the heartbeat interval")
 	f.IntVar(&s.writers, "writers", 1, "how many callers write to each group at once, at its leader")
 	f.DurationVar(&s.duration, "duration", 4*time.Second, "how long idle groups are measured, and how long writes")
