@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -125,7 +124,6 @@ func TestStoppedNodeShowsNoOutdatedStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c, routes := attached(t, nil)
-		time.Sleep(time.Second) // the leader knows its followers' progress after a tick
 		removed := clientOf(routes["n3"].ReadWrite(c.Member("n3").Node))
 		if _, err := removed.Leave(ctx, true); err != nil {
 			t.Fatal(err)

@@ -398,3 +398,14 @@ func TestStopKeepsTheVoteIfTheStandbyHasJustFailed(t *testing.T) {
 		})
 	}
 }
+
+// In virtual time a cluster forms before the first tick. A transfer that began then was begun again
+// and again, and time never advanced.
+func TestLeaderLeavesBeforeItsFirstTick(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, mustertest.Options{})
+		if err := c.Leader(t.Context()).LeaveBelowFloor(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -17,7 +17,7 @@ type peers struct {
 	namesakes  []namesake                // nodes that were refused because their name is in use
 	added      map[cluster.NodeID]uint64 // tick at which this leader added a member
 	began      uint64                    // tick at which the term began
-	handOverAt uint64                    // tick of the last transfer of leadership; 0 if there was none
+	handOverAt uint64                    // tick of the last transfer of leadership
 	handOverTo cluster.NodeID            // target of the last transfer in this term
 	why        membership.Why            // reasons of the last plan
 	plan       uint64                    // number of changes that this leader made without a request

@@ -44,7 +44,7 @@ func (r *Replica) transferTo(to cluster.NodeID) {
 // transferring reports whether a transfer of leadership is in progress. Raft gives up
 // after an election timeout.
 func (r *Replica) transferring() bool {
-	return r.peers.handOverAt > 0 && r.tick-r.peers.handOverAt <= uint64(r.cfg.ElectionTicks) &&
+	return r.peers.handOverTo != 0 && r.tick-r.peers.handOverAt <= uint64(r.cfg.ElectionTicks) &&
 		r.raft.BasicStatus().LeadTransferee != raft.None
 }
 
