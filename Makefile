@@ -257,7 +257,7 @@ bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h t
 	cd bench && $(GO) run ./etcd $(BENCH)
 
 .PHONY: bench-lib
-bench-lib: ## compare the library with hashicorp/raft
+bench-lib: ## compare the library with hashicorp/raft and dragonboat
 	cd bench && $(GO) run ./lib $(BENCH)
 
 .PHONY: bench-scale

@@ -268,6 +268,24 @@ tests:
               runbook: >-
                 Run `muster why` to see which member differs. Stop it, and start it with an empty data directory.
 
+  - name: MusterDataDiffers fires for a program that embeds the library
+    interval: 1m
+    input_series:
+      - series: muster_why{job="muster", namespace="a", instance="n1", code="state_differs"}
+        values: 1x90
+      - series: muster_why{job="muster", namespace="b", instance="n1", code="apply_slow"}
+        values: 1x90
+    alert_rule_test:
+      - alertname: MusterDataDiffers
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: critical}
+            exp_annotations:
+              summary: The data of the members differs.
+              description: Members of muster return different data for the same revision.
+              runbook: >-
+                Run `muster why` to see which member differs. Stop it, and start it with an empty data directory.
+
   - name: MusterFrequentLeaderChanges fires for the affected cluster
     interval: 1m
     input_series:
