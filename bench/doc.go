@@ -7,4 +7,5 @@
 //   - scale: one member process of muster with much data.
 //   - lib: three members in one process, of muster, hashicorp/raft and dragonboat.
 //     Commands are proposed on the leader.
+//   - groups: three processes, each with many groups on one port.
 package bench

@@ -122,7 +122,9 @@ groups:
 
       - alert: MusterDataDiffers
         expr: |
-          group by (cluster, namespace, job) (muster_data_differs{job=~".*muster.*"} == 1)
+          group by (cluster, namespace, job) (
+            muster_data_differs{job=~".*muster.*"} == 1 or muster_why{job=~".*muster.*", code="state_differs"} > 0
+          )
         for: 1m
         labels:
           severity: critical
