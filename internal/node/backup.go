@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/statemachine"
 )
 
 const (
@@ -58,7 +59,7 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 			if snap != nil {
 				context.AfterFunc(ctx, release)
 				// Verify calls the state machine, so Close must wait for it.
-				n.wg.Go(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
+				n.spawn(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
 			}
 			return snap
 		})
@@ -72,12 +73,12 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 			}
 			index = snap.Index + 1
 		}
-		// The member tries again after any failure, but these two don't end by themselves.
+		// The member tries again after any failure, but these don't end by themselves.
 		switch err := n.live.view.Load().SnapshotErr; {
 		case errors.Is(err, earlier):
 		case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
 			return nil, fmt.Errorf("%w: %w", ErrDiskFull, err)
-		case errors.Is(err, snapshot.ErrInvalid):
+		case errors.Is(err, snapshot.ErrInvalid), errors.Is(err, statemachine.ErrUnsavable):
 			return nil, err
 		}
 		if err := wait.Sleep(ctx, snapshotPoll); err != nil {

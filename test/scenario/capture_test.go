@@ -195,6 +195,9 @@ func TestUnsavableStateKeepsRunning(t *testing.T) {
 			if failed := slices.Contains(reasons, event.CodeSnapshotFailed); failed != (x == 0) || r.Node().Err() != nil {
 				t.Errorf("with the state 1/%v: got the reasons %v", x, reasons)
 			}
+			if _, err := r.Node().Backup(within(t, time.Minute), io.Discard); errors.Is(err, statemachine.ErrUnsavable) != (x == 0) {
+				t.Errorf("backup of the state 1/%v: %v", x, err)
+			}
 		}
 	})
 }
