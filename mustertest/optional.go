@@ -79,6 +79,9 @@ func (w *harness) hashShowsDifferences() {
 		}
 		b.stop()
 	}
+	if allEqual(hashes) {
+		w.checkCommandsAreValid()
+	}
 	if w.State != nil || !allEqual(hashes) {
 		return
 	}
@@ -92,6 +95,17 @@ func (w *harness) hashShowsDifferences() {
 	withCommands(b, lastIndex)
 	if differ || !slices.Equal(a.results, b.results) {
 		fail("the commands changed the state, but the hash is always %016x\n%s", hashes[0], cause)
+	}
+}
+
+// checkCommandsAreValid fails if the result of every command is an error. All other rules would
+// then pass without testing anything.
+func (w *harness) checkCommandsAreValid() {
+	results, err := w.fresh(0).Apply(lastIndex, w.entries(0, lastIndex, true))
+	check(err, "Apply")
+	if len(results) > 0 && !slices.ContainsFunc(results, func(r statemachine.Result) bool { _, failed := r.(error); return !failed }) {
+		fail("no command has changed the state, and the first returned: %v\n"+
+			"MachineTest.Command must return valid commands. For package typed, use Replica.Encode.", results[0])
 	}
 }
 

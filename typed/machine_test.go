@@ -429,3 +429,23 @@ func FuzzSnapshot(f *testing.F) {
 		}
 	})
 }
+
+func TestEncodedCommandsReachApply(t *testing.T) {
+	var infos []Info
+	r, err := New(func(sum *int, add int, info Info) (int, error) {
+		*sum, infos = *sum+add, append(infos, info)
+		return *sum, nil
+	}, &Options{AppVersion: 2})
+	if err != nil {
+		t.Fatal(err)
+	}
+	entries := []statemachine.Entry{{Index: 2, Command: r.Encode(0, 3)}, {Index: 2, Command: r.Encode(1, 4)}}
+	if _, err := r.Machine().Apply(2, entries); err != nil {
+		t.Fatal(err)
+	}
+	r.ReadStale(func(sum *int) {
+		if *sum != 7 || infos[1].Version != 2 || infos[1].Time.Sub(infos[0].Time) != time.Minute {
+			t.Errorf("got the sum %d from %v", *sum, infos)
+		}
+	})
+}

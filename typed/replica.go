@@ -121,6 +121,20 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 // [statemachine.Capturer] if the state has a Clone method.
 func (r *Replica[S, C, R]) Machine() statemachine.Machine { return r.adapted }
 
+// Encode returns a command as the replica's machine expects it, for the field Command of
+// mustertest.MachineTest. i is the number of the command, starting with 0. The command has the
+// replica's application version, and a time of i minutes after the start of the year 2000. Encode is
+// for tests only: it panics if the command can't be encoded, and its result must not be proposed.
+func (r *Replica[S, C, R]) Encode(i int, command C) []byte {
+	data, err := r.machine.encodeCommand(&command)
+	if err != nil {
+		panic("typed: " + err.Error())
+	}
+	version, at := r.machine.opt.AppVersion, time.Date(2000, 1, 1, 0, i, 0, 0, time.UTC)
+	e := envelope{kind: kindSession, program: version, version: version, time: at.UnixNano(), number: uint64(i) + 1, command: data}
+	return e.encode()
+}
+
 // Attach gives a replica from [New] the node that was started with its machine. Methods that
 // need the node wait for Attach. It panics if the replica has another node already: each start
 // of a node needs a new replica.

@@ -248,10 +248,10 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 	}
 	defer s.timer.Stop()
 	result, err = node.Propose(limited, cmd)
-	if err == nil || limited.Err() == nil || ctx.Err() != nil {
+	if err == nil || limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return result, false, err
 	}
-	// The caller's context has not ended, so the error must not match context.Canceled.
+	// The timeout has ended the attempt, so the error must not match context.Canceled.
 	for _, known := range nodeErrors {
 		if errors.Is(err, known) {
 			return nil, isTemporary(known), known
