@@ -273,7 +273,7 @@ func TestLogCompactedNeedsSnapshot(t *testing.T) {
 			others = append(others, m)
 		}
 	}
-	eventually(t, "the logs are compacted beyond what it holds", func() bool {
+	compacted := func() bool {
 		put(t, c, fmt.Sprint("k", i%8), value)
 		i++
 		for _, m := range others {
@@ -282,13 +282,17 @@ func TestLogCompactedNeedsSnapshot(t *testing.T) {
 			}
 		}
 		return true
-	})
+	}
+	eventually(t, "the logs are compacted beyond what it holds", compacted)
 	for _, m := range others {
 		m.Kill()
 		m.start("--snapshot-log-bytes", "1048576")
 	}
 	ready(t, others...)
 	l = leader(t, others)
+	c = dial(t, l)
+	// A restarted member finds compacted entries again if their segment is still in use.
+	eventually(t, "the logs are compacted again", compacted)
 	away.start("--snapshot-log-bytes", "1048576")
 	ready(t, away)
 	same(t, l, away)

@@ -88,5 +88,6 @@ func (m *Member) installed() {
 	s := &m.snapshots
 	s.current.set(s.received.img, s.received.release)
 	s.received, s.installing, s.loggedBytes = heldSnapshot{}, false, 0
+	s.sender, _ = m.rep.Leader()
 	m.prune()
 }

@@ -16,9 +16,10 @@ import (
 
 // snapshots holds the snapshots in use, and decides when to take one.
 type snapshots struct {
-	current    heldSnapshot // the newest one that raft knows
-	received   heldSnapshot // received from a peer and offered to raft
-	installing bool         // raft installs the received one
+	current    heldSnapshot   // the newest one that raft knows
+	received   heldSnapshot   // received from a peer and offered to raft
+	sender     cluster.NodeID // of the last snapshot that was installed; 0 if there was none
+	installing bool           // raft installs the received one
 
 	taking      bool
 	began       uint64 // tick at which taking was set
@@ -31,7 +32,7 @@ type snapshots struct {
 
 	checkingSize bool
 	nextCheck    uint64 // tick of the next check of the state machine's size
-	machineBytes int64  // size at the last check
+	machineBytes int64  // size at the last check; 0 unless the machine is Sized
 }
 
 // heldSnapshot is a snapshot that is not deleted until it is released.
@@ -62,7 +63,7 @@ func (m *Member) maintainSnapshots() {
 	}
 	switch {
 	case s.current.img == nil:
-	case s.loggedBytes >= m.snapshotInterval():
+	case m.overdueBytes() >= 0:
 		m.takeSnapshot()
 	case s.rewrite.after > 0:
 		m.continueRewrite()
@@ -76,21 +77,32 @@ const smallSnapshot = 1 << 20
 
 // snapshotInterval returns how many bytes are logged between two snapshots.
 func (m *Member) snapshotInterval() int64 {
-	interval, size := m.cfg.SnapshotLogBytes, m.snapshots.current.img.Size()
-	if _, sharesFiles := m.disk.Machine.(statemachine.Sized); !sharesFiles && size > smallSnapshot {
-		// Each snapshot copies the whole state. With a fixed interval, the cost of a
-		// command would grow with the size of the state.
-		interval = max(interval, size)
+	s := &m.snapshots
+	if sharesFiles := s.machineBytes > 0; sharesFiles || s.current.img == nil || s.current.img.Size() <= smallSnapshot {
+		return m.cfg.SnapshotLogBytes
 	}
-	if m.disk.Log.FirstIndex() <= m.snapshots.current.img.Index {
-		return interval
+	// Each snapshot copies the whole state. With a fixed interval, the cost of a command would
+	// grow with the size of the state.
+	return max(m.cfg.SnapshotLogBytes, s.current.img.Size())
+}
+
+// overdueBytes returns how many bytes were logged since the next snapshot became due. The result is
+// negative before that.
+func (m *Member) overdueBytes() int64 {
+	s, interval := &m.snapshots, m.snapshotInterval()
+	if s.current.img == nil || m.disk.Log.FirstIndex() <= s.current.img.Index {
+		return s.loggedBytes - interval
 	}
 	// The log begins at the snapshot, so other members may have the same one: it is the first
 	// of the cluster, or was received. They would take all their snapshots at the same time. So
 	// this one interval is shorter, by a fraction that differs for each member.
 	members := m.view.Membership.Members
-	rank := slices.IndexFunc(members, func(x cluster.Member) bool { return x.ID == m.cfg.Self.NodeID })
-	return interval - interval/int64(max(1, len(members)))*int64(max(0, rank))
+	rank := func(id cluster.NodeID) int {
+		return max(0, slices.IndexFunc(members, func(x cluster.Member) bool { return x.ID == id }))
+	}
+	n := max(1, len(members))
+	offset := (n + rank(m.cfg.Self.NodeID) - rank(s.sender)) % n // the sender has its offset already
+	return s.loggedBytes - interval + interval/int64(n)*int64(offset)
 }
 
 // retryAfter is the time between two attempts to take a snapshot.
@@ -139,6 +151,9 @@ func (m *Member) Completed(c Completion) {
 	}
 	raftMeta, err := m.rep.SnapshotMeta(c.index)
 	md, logged := raftMeta.GetMetadata(), m.snapshots.loggedBytes
+	if overdue := m.overdueBytes(); overdue > 0 {
+		logged -= overdue % max(1, m.snapshotInterval()) // a late snapshot doesn't shift the following ones
+	}
 	meta := snapshot.Meta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState(), Membership: m.rep.Membership()}
 	var taken heldSnapshot
 	var writeErr error
@@ -169,7 +184,8 @@ func (m *Member) Completed(c Completion) {
 // the member. If the disk is only full, the snapshot is tried again.
 func (m *Member) snapshotDone(err error) {
 	if errors.Is(err, ErrCaptureBusy) {
-		err = nil // whatever needs the snapshot asks again
+		m.snapshots.taking, m.snapshots.retryAt = false, m.ticks+1 // whatever needs the snapshot asks again
+		return
 	}
 	m.snapshots.taking, m.snapshots.err = false, err
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
@@ -187,7 +203,7 @@ func (m *Member) snapshotDone(err error) {
 
 // useSnapshot makes a new snapshot current, and compacts the log up to the previous
 // snapshot. The entries between the two snapshots are kept for followers that are
-// slightly behind. logged is how many bytes of the log the snapshot has replaced.
+// slightly behind. logged is the part of loggedBytes that the snapshot settles.
 func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
 	s := &m.snapshots
 	s.loggedBytes = max(0, s.loggedBytes-logged)

@@ -203,8 +203,8 @@ func (p *process) Dropped(d replica.Dropped) {
 	}
 }
 
-// Unknown implements member.Watcher. The client finds out by its timeout.
-func (p *process) Unknown(seq uint64) { delete(p.waiting, seq) }
+// Unknown implements member.Watcher. The client records the unknown outcome at its timeout.
+func (p *process) Unknown(uint64) {}
 
 // ReadDone implements member.Watcher.
 func (p *process) ReadDone(r replica.ReadDone) {
