@@ -33,7 +33,8 @@ type BackupInfo struct {
 // continues after Backup has returned, and the caller should end it by closing w.
 //
 // After an error, discard what was written. Errors: those of w and of [Node.ReadIndex], ErrDiskFull
-// if there is no space for a snapshot, and ErrData if the snapshot is damaged while it is copied.
+// if there is no space for a snapshot, ErrData if the snapshot is damaged while it is copied, and
+// ErrRefused if this member's state is known to differ from that of the majority.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	meta, size, err := n.node().Backup(ctx, w)
 	switch {
@@ -52,8 +53,8 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 // program that is too old can't open dir. The members of the old cluster and the settings of
 // [Node.SetPolicy] are not restored. The default of opt.Cluster is the name of the old cluster.
 //
-// Errors: [ErrBadBackup], those of r, and those of Restore. After an error no node starts with
-// a part of the backup, and RestoreFrom can be called again.
+// Errors: [ErrBadBackup], those of r, and those of Restore. After an error RestoreFrom can be called
+// again. Don't start the node then: it gets no part of the backup, and may found an empty cluster.
 func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restoration, error) {
 	checked, err := opt.check(dir)
 	if err != nil {

@@ -100,7 +100,8 @@ type Config struct {
 
 	// HashInterval is the time between two comparisons of the members' states, if the state
 	// machine is a [statemachine.Hasher]. Default 10 seconds, or 100 times as long as a hash
-	// takes if that is more; negative: no comparison.
+	// takes if that is more; negative: no comparison. While nothing is written, the interval is
+	// 30 times as long.
 	HashInterval time.Duration
 
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older
@@ -108,7 +109,7 @@ type Config struct {
 	// its size applies instead, unless the state machine is [statemachine.Sized]. The members
 	// take their snapshots at different times.
 	SnapshotLogBytes int64
-	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 1024.
+	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.
 	SnapshotSendBytesPerSecond int64
 	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data

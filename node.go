@@ -210,7 +210,7 @@ func (n *Node) Stop(ctx context.Context) error {
 // synced and closed. It may be called more than once. If a write to the log hangs for several
 // election timeouts, Close returns ErrStalled instead of waiting for it.
 //
-// If the node has called the caller, as in Config.OnEvent or the state machine, Close returns nil
+// In a callback, such as Config.OnEvent or a method of the state machine, Close returns nil
 // without waiting. [Node.Done] is then closed after the callback has returned.
 func (n *Node) Close() error {
 	if current := n.node(); current.InCallback() || n.run.first.InCallback() {

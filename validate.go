@@ -104,8 +104,8 @@ const (
 	maxHeartbeat       = time.Hour
 	maxElectionTimeout = 24 * time.Hour
 	// minSendRate is the minimum of SnapshotSendBytesPerSecond. A receiver gives up if the next KiB
-	// of a snapshot takes too long, and several receivers share the rate.
-	minSendRate = 1 << 10
+	// of a snapshot takes 30 seconds, and several receivers share the rate.
+	minSendRate = 100
 )
 
 func (c Config) checkPaths(fault func(string, ...any)) {

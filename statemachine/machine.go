@@ -9,9 +9,9 @@ package statemachine
 
 import "errors"
 
-// ErrUnsavable is for a Checkpoint or Save method to wrap if the present state can't be written, but
-// a later one may be. The node then keeps its log, reports the error in Why, and tries again. Any
-// other error stops the node.
+// ErrUnsavable means that the present state can't be written, but a later one may be. If Checkpoint
+// or Save returns an error that wraps it, the node does not stop. It keeps its log, reports the error
+// in Why, and tries again.
 var ErrUnsavable = errors.New("the state can't be saved")
 
 // Entry is one committed command.

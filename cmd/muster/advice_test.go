@@ -267,6 +267,7 @@ var followedElsewhere = map[string]string{
 	"test/scenario TestAnyDamageHeals":                         "DataDamagedRepairable DamageRepairing",
 	"test/scenario TestDamageIsNotSent":                        "DamageRepaired",
 	"test/scenario TestSlowMachineRefusesEarly":                "ApplySlow",
+	"test/scenario TestDifferenceOutlastsMissedRounds":         "StateDiffersUndecided",
 	"test/scenario TestDifferingStateIsNamed":                  "StateDiffers",
 	"test/scenario TestBackupReplacesDifferingStates":          "StateDiffersNoMajority",
 	"test/scenario TestRequiredFeature":                        "RefusedFeature",

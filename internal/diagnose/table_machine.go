@@ -13,16 +13,19 @@ const findNondeterminism = "fix what makes Apply, Save or Load depend on more th
 // The reasons about the state machine.
 var (
 	ApplySlow = reason[func(time string, commands int) Reason](event.CodeApplySlow,
-		"the state machine of this node is too slow for the load: it takes {time} for a command, with {commands:command} waiting; "+
-			"new commands wait, or are refused as overloaded",
+		"the state machine of this node has been too slow for the load, so commands were delayed or refused as overloaded: "+
+			"it takes {time} for a command, with {commands:command} waiting now",
 		"send fewer or cheaper commands, or make the state machine faster")
 	ApplyStalled = reason[func(time time.Duration) Reason](event.CodeApplyStalled,
 		"the state machine of this node has been stalled for {time}: it has not finished a batch of commands",
 		"find out what the state machine waits for: a dump of the program's goroutines shows it. If it waits for its files, "+checkDisk)
 	StateDiffers = reason[func(names, others []string, index uint64) Reason](event.CodeStateDiffers,
 		"the state of {names} differs from that of {others} at index {index}",
-		findNondeterminism+"then stop {names}, one at a time, keep a copy of the data directory, and start the member under "+
+		findNondeterminism+"then replace {names}, one member at a time: stop it, keep a copy of its data directory, and start it under "+
 			"the same name with "+emptyAndJoin)
+	StateDiffersUndecided = reason[func(names []string, index uint64, others []string) Reason](event.CodeStateDiffers,
+		"the states of {names} differ at index {index}; it is not known which is right, because {others} did not take part",
+		"make sure that all members run, with the same version of the program, and wait for the next comparison")
 	StateDiffersNoMajority = reason[func(names []string, index uint64) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}, and no majority of them agrees",
 		findNondeterminism+"then back up the member whose state you want to keep, and restore the cluster from that backup")

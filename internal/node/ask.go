@@ -79,7 +79,7 @@ func (x *handler) Question(ctx context.Context, peer wire.Hello, question []byte
 	}
 	n.callbacks.answering.Add(1)
 	defer n.callbacks.answering.Add(-1)
-	n.own(func() { a = n.answerQuestion(ctx, peer.Self.NodeID, question) })
+	n.runOwned(func() { a = n.answerQuestion(ctx, peer.Self.NodeID, question) })
 	return a
 }
 

@@ -26,29 +26,30 @@ const (
 	maxBacklog = time.Second
 	// shortBacklog is a backlog that is acceptable for every deadline.
 	shortBacklog = 10 * time.Millisecond
-	// assumedCost is the time for one command until the first one has been measured.
-	assumedCost = 10 * time.Millisecond
-	// recheckInterval is the time between two checks of whether a waiting caller must be refused.
-	// The first check is not made at once, because a state machine that has been getting single
-	// commands may be much faster with the large batches of a burst.
-	recheckInterval = 100 * time.Millisecond
-	// overloadReport is how long Why reports a refusal.
-	overloadReport = 5 * time.Second
+	// overloadTime is how long the node counts as overloaded after a refusal. Meanwhile Why reports
+	// it, and a new caller may be refused at once. Otherwise a caller first waits for a part of its
+	// time, because a burst soon leads to larger batches and a better estimate.
+	overloadTime = 5 * time.Second
 )
 
 // backlog estimates how long the state machine needs for the commands that it has not applied.
 type backlog struct {
-	queued      atomic.Int64  // commands that the applier has got, but not applied
-	queuedIndex atomic.Uint64 // index of the last entry that the applier has got
-	uncommitted atomic.Int64  // commands of this member that are admitted, but not queued yet
-	cost        atomic.Int64  // time for one command, in nanoseconds
-	waiting     atomic.Int64  // callers.Len()
+	applyRate
 
-	mu        sync.Mutex
-	callers   list.List     // of *caller, in the order of arrival
-	lastCost  time.Duration // time for one command in the last batch
-	measured  bool
-	refusedAt time.Time
+	queued      atomic.Int64  // commands that were passed to the applier, and are not applied
+	queuedIndex atomic.Uint64 // index of the last entry that was passed to the applier
+	uncommitted atomic.Int64  // commands of this member that are admitted, but not queued yet
+	waiting     atomic.Int64  // callers.Len()
+	refusedAt   atomic.Pointer[time.Time]
+
+	mu      sync.Mutex
+	callers list.List // of *caller, in the order of arrival
+}
+
+// overloaded reports whether a caller was refused lately.
+func (b *backlog) overloaded() bool {
+	at := b.refusedAt.Load()
+	return at != nil && time.Since(*at) < overloadTime
 }
 
 // caller is a call of Propose that waits for a shorter backlog.
@@ -59,7 +60,8 @@ type caller struct {
 	number   int64         // one more than that of the caller before it
 }
 
-// patience returns the longest wait that the caller accepts before its command is applied.
+// patience returns the longest wait that the caller accepts before its command is applied. It
+// leaves a third of the time for the command itself, and for errors of the estimate.
 func (c *caller) patience() time.Duration {
 	if c.deadline.IsZero() {
 		return math.MaxInt64
@@ -74,33 +76,29 @@ func (n *Node) unapplied() int64 {
 	return n.backlog.queued.Load() + int64(max(n.live.committed.Load(), passed)-passed)
 }
 
-// timeFor returns how long the state machine needs for a number of commands.
-func (b *backlog) timeFor(commands int64) time.Duration {
-	return time.Duration(commands * b.cost.Load())
-}
-
-// expectedBacklog returns the backlog behind which a new command may end up. It assumes that
-// each other member has as many uncommitted commands as this one.
-func (n *Node) expectedBacklog() time.Duration {
-	members := int64(max(1, len(n.live.view.Load().Membership.Members)))
-	return n.backlog.timeFor(n.unapplied() + members*n.backlog.uncommitted.Load())
+// backlogWithin reports whether a new command would get behind a backlog of at most d. It assumes
+// that each other member has as many uncommitted commands as this one.
+func (n *Node) backlogWithin(d time.Duration) bool {
+	b, members := &n.backlog, int64(max(1, len(n.live.view.Load().Membership.Members)))
+	unapplied, uncommitted := n.unapplied(), b.uncommitted.Load()
+	return unapplied+uncommitted < b.limit.Load() && b.timeFor(unapplied+members*uncommitted) <= d
 }
 
 // admit waits until a command may be proposed, and counts it as uncommitted.
 func (n *Node) admit(ctx context.Context) error {
 	b := &n.backlog
-	if b.waiting.Load() == 0 && n.expectedBacklog() < shortBacklog {
+	if b.waiting.Load() == 0 && n.backlogWithin(shortBacklog) {
 		b.uncommitted.Add(1)
 		return nil
 	}
 	c := &caller{admitted: make(chan struct{})}
 	c.deadline, _ = ctx.Deadline()
-	if queued, err := n.enqueue(c); !queued {
+	if waits, err := n.enqueue(c); !waits {
 		return err
 	}
 	var recheck <-chan time.Time
 	if !c.deadline.IsZero() {
-		ticker := time.NewTicker(min(recheckInterval, max(c.patience()/4, time.Millisecond)))
+		ticker := time.NewTicker(min(max(c.patience()/3, time.Millisecond), 2*maxBacklog))
 		defer ticker.Stop()
 		recheck = ticker.C
 	}
@@ -110,7 +108,7 @@ func (n *Node) admit(ctx context.Context) error {
 		case <-c.admitted:
 			return nil
 		case <-recheck:
-			check = n.checkTurn
+			check = n.refuseIfLate
 		case <-ctx.Done():
 			check = func(*caller) error { return n.notProposed(ctx) }
 		case <-n.ctx.Done():
@@ -123,7 +121,7 @@ func (n *Node) admit(ctx context.Context) error {
 }
 
 // enqueue adds c to the queue, unless it can be admitted or refused at once.
-func (n *Node) enqueue(c *caller) (queued bool, err error) {
+func (n *Node) enqueue(c *caller) (waits bool, err error) {
 	b := &n.backlog
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -133,8 +131,8 @@ func (n *Node) enqueue(c *caller) (queued bool, err error) {
 	c.place = b.callers.PushBack(c)
 	b.waiting.Add(1)
 	n.admitWaitingLocked()
-	if c.place != nil && time.Since(b.refusedAt) < maxBacklog {
-		if err = n.checkTurn(c); err != nil {
+	if c.place != nil && b.overloaded() {
+		if err = n.refuseIfLate(c); err != nil {
 			b.remove(c)
 		}
 	}
@@ -160,18 +158,18 @@ func (b *backlog) remove(c *caller) {
 	c.place = nil
 }
 
-// checkTurn returns ErrOverloaded if the state machine would get to the command of c too late.
+// refuseIfLate returns ErrOverloaded if the state machine would get to the command of c too late.
 // The caller must hold backlog.mu.
-func (n *Node) checkTurn(c *caller) error {
+func (n *Node) refuseIfLate(c *caller) error {
 	b := &n.backlog
 	unapplied := n.unapplied()
-	if !b.measured || unapplied == 0 {
+	if unapplied == 0 {
 		return nil // c waits for something else, such as a quorum
 	}
 	ahead := min(c.number-b.callers.Front().Value.(*caller).number, b.waiting.Load()-1)
 	commands := unapplied + b.uncommitted.Load() + ahead
 	if wait := b.timeFor(commands); wait > c.patience() {
-		b.refusedAt = time.Now()
+		b.refusedAt.Store(new(time.Now()))
 		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
 			ErrOverloaded, wait.Round(time.Millisecond), commands)
 	}
@@ -192,14 +190,15 @@ func (n *Node) admitWaitingLocked() {
 	b := &n.backlog
 	for b.callers.Len() > 0 {
 		c := b.callers.Front().Value.(*caller)
-		if n.expectedBacklog() > max(shortBacklog, min(maxBacklog, c.patience())) {
+		if !n.backlogWithin(max(shortBacklog, min(maxBacklog, c.patience()))) {
 			return
 		}
-		b.admit(c)
+		b.wake(c)
 	}
 }
 
-func (b *backlog) admit(c *caller) {
+// wake admits a waiting caller.
+func (b *backlog) wake(c *caller) {
 	b.uncommitted.Add(1)
 	b.remove(c)
 	close(c.admitted)
@@ -213,7 +212,7 @@ func (n *Node) admitAtTick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if first := b.callers.Front(); first != nil && n.unapplied() == 0 {
-		b.admit(first.Value.(*caller))
+		b.wake(first.Value.(*caller))
 	}
 	n.admitWaitingLocked()
 }
@@ -244,35 +243,13 @@ func (n *Node) countCommitted(entries []*raftpb.Entry) {
 	n.admitWaiting()
 }
 
-// measure records that the state machine has applied a batch of commands. The estimate is the
-// lower of the last two results, so that a single slow command causes no refusals.
-func (b *backlog) measure(commands int, took time.Duration) {
-	cost := took / time.Duration(commands)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.measured {
-		b.lastCost, b.measured = cost, true
-	}
-	b.cost.Store(int64(min(cost, b.lastCost)))
-	b.lastCost = cost
-}
-
-// batchLimit returns the number of commands after which a batch ends. A caller gets its result only
-// at the end of a batch, and a closing node waits for it.
-func (b *backlog) batchLimit() int {
-	const fewest = 16 // part of the time of a batch may not depend on its size
-	return int(min(max(fewest, int64(maxBacklog/2)/max(1, b.cost.Load())), math.MaxInt32))
-}
-
 // slowApply describes the backlog if it is long or callers were refused lately, and returns nil
 // otherwise.
 func (n *Node) slowApply() *diagnose.Backlog {
 	b := &n.backlog
 	commands := n.unapplied() + b.waiting.Load()
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	long := n.unapplied() > 0 && b.timeFor(commands) > maxBacklog
-	if !b.measured || !long && time.Since(b.refusedAt) >= overloadReport {
+	if !long && !b.overloaded() {
 		return nil
 	}
 	return &diagnose.Backlog{Commands: int(commands), Cost: b.timeFor(1)}

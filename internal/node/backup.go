@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
@@ -27,6 +28,10 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, siz
 	index, err := n.ReadIndex(ctx)
 	if err != nil {
 		return meta, 0, err
+	}
+	if n.reportedComparison(n.live.view.Load()).Outvoted(n.cfg.Self.NodeID) {
+		const reason = "this member's state differs from that of the majority; back up another member"
+		return meta, 0, n.cfg.RefusedError(event.CodeStateDiffers, reason)
 	}
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -73,7 +78,7 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 			}
 			index = snap.Index + 1
 		}
-		// The member tries again after any failure, but these don't end by themselves.
+		// The member tries again after any failure, but the following errors may last.
 		switch err := n.live.view.Load().SnapshotErr; {
 		case errors.Is(err, earlier):
 		case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
@@ -87,8 +92,8 @@ func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snap
 	}
 }
 
-// contextWriter is a writer whose Write returns when ctx ends, even if w blocks. It must not be
-// used after an error, and neither may the bytes of that Write.
+// contextWriter is a writer whose Write returns when ctx ends, even if w blocks. After an error
+// the caller must not write again, nor reuse the slice that it has passed.
 type contextWriter struct {
 	ctx context.Context
 	w   io.Writer

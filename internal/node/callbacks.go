@@ -11,14 +11,15 @@ import (
 	"sync/atomic"
 )
 
-// The node calls the program's functions on goroutines that it waits for. If such a function
-// waited for the node in turn, both would hang. Its call has no argument that says where it comes
-// from, so the node recognizes its own goroutines by their IDs.
+// The node calls the program's functions on goroutines that it waits for. If such a callback
+// waited for the node in turn, both would hang. No argument tells Close or Propose that the caller
+// is a callback, so the node recognizes its own goroutines by their IDs.
 
 // callbacks identifies the goroutines on which the node may call the program.
 type callbacks struct {
 	goroutines sync.Map     // the keys are goroutine IDs
 	answering  atomic.Int64 // calls of Config.Answer for other members
+	delivering atomic.Bool  // deliverEvents has not returned
 
 	applying     atomic.Bool // the applier is busy; the next two fields are valid
 	applier      uint64      // its goroutine ID
@@ -33,8 +34,8 @@ func goroutineID() uint64 {
 	return id
 }
 
-// own calls f, and meanwhile counts the calling goroutine as one that Close waits for.
-func (n *Node) own(f func()) {
+// runOwned calls f, and meanwhile counts the calling goroutine as one that Close waits for.
+func (n *Node) runOwned(f func()) {
 	id := goroutineID()
 	n.callbacks.goroutines.Store(id, nil)
 	defer n.callbacks.goroutines.Delete(id)
@@ -42,7 +43,7 @@ func (n *Node) own(f func()) {
 }
 
 // spawn calls f in a new goroutine, which Close waits for.
-func (n *Node) spawn(f func()) { n.wg.Go(func() { n.own(f) }) }
+func (n *Node) spawn(f func()) { n.wg.Go(func() { n.runOwned(f) }) }
 
 // InCallback reports whether the caller runs on a goroutine that Close waits for.
 func (n *Node) InCallback() bool {
@@ -70,7 +71,7 @@ func (c *callbacks) inApplier() bool {
 	return goroutineID() == c.applier // the frame is also on the stacks of other nodes' appliers
 }
 
-var errInApplier = fmt.Errorf("%w: it waits for the state machine, which is the caller; use another goroutine", ErrInCallback)
+var errInApplier = fmt.Errorf("%w: the method waits for the state machine, so call it from another goroutine", ErrInCallback)
 
 // checkCaller returns an error if a request that waits for the cluster must not begin.
 func (n *Node) checkCaller(ctx context.Context) error {

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// capture is the use of a captured state by a goroutine beside the applier.
+// capture is a goroutine that writes or hashes a captured state while the applier continues.
 type capture struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when the captured state is closed

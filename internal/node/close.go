@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,10 +27,8 @@ func (n *Node) end() {
 	<-n.ctx.Done()
 	cause := context.Cause(n.ctx)
 	closed := make(chan error, 1)
-	go n.own(func() { closed <- n.closeAll(cause) })
+	go n.runOwned(func() { closed <- n.closeAll(cause) })
 	err := n.awaitClosed(closed)
-	eventErr := n.awaitEvents()
-	err = cmp.Or(err, eventErr)
 	if !errors.Is(cause, errClosed) {
 		err = cause // errors of closing may be consequences of cause
 	}
@@ -45,19 +42,8 @@ func (n *Node) end() {
 	}
 	e := event.Stopped{Err: errorText(err)}
 	n.log.Info(e.Text(), "event", e.Kind())
-	if n.cfg.OnEvent != nil && eventErr == nil {
+	if n.cfg.OnEvent != nil && !n.callbacks.delivering.Load() {
 		n.cfg.OnEvent(e)
-	}
-}
-
-// awaitEvents waits until the remaining events are delivered.
-func (n *Node) awaitEvents() error {
-	limit := closeLimits * n.stallLimit()
-	select {
-	case <-n.eventsEnded:
-		return nil
-	case <-time.After(limit):
-		return fmt.Errorf("the node is closed, but Config.OnEvent has not returned for %s", event.Span(limit.Milliseconds()))
 	}
 }
 
@@ -80,8 +66,10 @@ func (n *Node) awaitClosed(closed <-chan error) error {
 		case took < closeLimits*limit:
 		case n.callbacks.answering.Load() > 0:
 			return fmt.Errorf("closing has not finished for %s, because Config.Answer does not return when its context ends", span)
+		case n.callbacks.delivering.Load():
+			return fmt.Errorf("closing has not finished for %s, because Config.OnEvent has not returned", span)
 		case n.callbacks.applying.Load():
-			return fmt.Errorf("%w, or the state machine is blocked: a call of it has not returned for %s", ErrStalled, span)
+			return fmt.Errorf("the state machine has not returned for %s: it is blocked, or %w", span, ErrStalled)
 		default:
 			return fmt.Errorf("%w: closing has not finished for %s", ErrStalled, span)
 		}

@@ -158,7 +158,7 @@ func StartIdle(cfg Config, repair func(ctx context.Context, report func(event.Re
 	n.idle, n.m = true, member.NewIdle(n.cfg.Config, (*runtime)(n))
 	n.emitDamage()
 	n.spawn(n.loop)
-	go n.own(n.deliverEvents)
+	n.spawn(n.deliverEvents)
 	n.spawn(func() {
 		n.fail(cmp.Or(repair(n.ctx, func(r event.Reason) {
 			if was := n.damage.waiting.Swap(&r); was == nil || was.Code != r.Code {
@@ -166,6 +166,6 @@ func StartIdle(cfg Config, repair func(ctx context.Context, report func(event.Re
 			}
 		}), errReplaced))
 	})
-	go n.own(n.end)
+	go n.runOwned(n.end)
 	return n
 }

@@ -91,7 +91,7 @@ func notMemberResponse() wire.Response {
 // roundTrip calls Config.OnRoundTrip.
 func (n *Node) roundTrip(to cluster.NodeID, took time.Duration) {
 	if n.cfg.OnRoundTrip != nil {
-		n.own(func() { n.cfg.OnRoundTrip(to, took) })
+		n.runOwned(func() { n.cfg.OnRoundTrip(to, took) })
 	}
 }
 

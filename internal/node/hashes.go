@@ -24,8 +24,8 @@ import (
 // response holds the receiver's hash if it has one, so the slower of two members completes their
 // exchange.
 const (
-	// hashPause is the least time between two rounds, as a multiple of the time for a hash.
-	hashPause = 100
+	// hashFactor is the least time between two rounds, as a multiple of the time for a hash.
+	hashFactor = 100
 	// idleRounds is the number of intervals between two rounds while nothing is written.
 	idleRounds = 30
 	// keptRounds is the number of rounds for which hashes are kept.
@@ -34,12 +34,14 @@ const (
 
 // hashes holds the results of the last rounds.
 type hashes struct {
-	newest atomic.Uint64 // index of the last hash point that the applier has got
+	newest atomic.Uint64 // index of the last hash point that was passed to the applier
 	took   atomic.Int64  // time for the last hash, in nanoseconds
 	inline bool          // captured states have no Hash method; owned by the applier
 
 	mu     sync.Mutex
 	rounds map[uint64]*round // by index
+
+	reported diagnose.Comparison
 }
 
 // round holds the hashes at one index, of the members that have the same features as this one.
@@ -52,10 +54,10 @@ type round struct {
 // returns when the node ends.
 func (n *Node) compareStates() {
 	var logged string
-	for idle := 0; wait.Sleep(n.ctx, max(n.cfg.HashInterval, hashPause*time.Duration(n.hashes.took.Load()))) == nil; {
+	for idle := 0; wait.Sleep(n.ctx, max(n.cfg.HashInterval, hashFactor*time.Duration(n.hashes.took.Load()))) == nil; {
 		v := n.live.view.Load()
 		last := n.lastComparison(v)
-		if r, differs := last.Why(&v.Membership); !differs {
+		if r, differs := n.reportedComparison(v).Why(&v.Membership); !differs {
 			logged = ""
 		} else if logged != r.WayOut {
 			logged = r.WayOut
@@ -127,7 +129,7 @@ func (n *Node) hash(state statemachine.Hasher, index uint64) error {
 			ctx, cancel := context.WithTimeout(n.ctx, member.CallTimeout)
 			defer cancel()
 			resp, hello, err := n.tr.Call(ctx, p.Addr, p.ID, wire.Request{Hash: &own})
-			if err == nil && resp.Hash != nil && resp.Hash.Index == index && n.comparable(hello) {
+			if err == nil && resp.Hash != nil && resp.Hash.Index == index && n.sameFeatures(hello) {
 				n.recordHash(p.ID, *resp.Hash)
 			}
 		})
@@ -135,9 +137,9 @@ func (n *Node) hash(state statemachine.Hasher, index uint64) error {
 	return nil
 }
 
-// comparable reports whether a peer's hashes must equal this member's. Another version of the
+// sameFeatures reports whether a peer's hashes must equal this member's. Another version of the
 // program may hash the same state differently.
-func (n *Node) comparable(peer wire.Hello) bool {
+func (n *Node) sameFeatures(peer wire.Hello) bool {
 	return len(peer.Features.Without(n.cfg.Features)) == 0 && len(n.cfg.Features.Without(peer.Features)) == 0
 }
 
@@ -147,7 +149,7 @@ func (n *Node) answerHash(peer wire.Hello, theirs wire.StateHash) wire.Response 
 		return notMemberResponse()
 	}
 	own := &wire.StateHash{}
-	if n.comparable(peer) {
+	if n.sameFeatures(peer) {
 		if sum, ok := n.recordHash(peer.Self.NodeID, theirs); ok {
 			own.Index, own.Sum = theirs.Index, sum
 		}
@@ -176,28 +178,35 @@ func (n *Node) recordHash(id cluster.NodeID, x wire.StateHash) (own uint64, ok b
 	return own, ok
 }
 
+// reportedComparison returns the round that Why reports. A difference stays until a later round
+// settles it, because a member misses a round while it is down or takes a snapshot.
+func (n *Node) reportedComparison(v *member.View) diagnose.Comparison {
+	last, h := n.lastComparison(v), &n.hashes
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.reported = h.reported.Among(&v.Membership); last.Settles(h.reported) {
+		h.reported = last
+	}
+	return h.reported
+}
+
 // lastComparison returns the newest round in which this member has taken part, and to which the
 // other members have had time to contribute.
 func (n *Node) lastComparison(v *member.View) diagnose.Comparison {
 	h := &n.hashes
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	superseded := false
+	newerBegan := false
 	for _, index := range slices.Backward(slices.Sorted(maps.Keys(h.rounds))) {
 		r := h.rounds[index]
 		if r.hashed.IsZero() {
 			continue
 		}
-		sums := map[cluster.NodeID]uint64{}
-		for _, m := range v.Membership.Members {
-			if sum, ok := r.sums[m.ID]; ok {
-				sums[m.ID] = sum
-			}
+		c := diagnose.Comparison{Index: index, Sums: r.sums}.Among(&v.Membership)
+		if newerBegan || len(c.Sums) == len(v.Membership.Members) || time.Since(r.hashed) >= member.CallTimeout {
+			return c
 		}
-		if superseded || len(sums) == len(v.Membership.Members) || time.Since(r.hashed) >= member.CallTimeout {
-			return diagnose.Comparison{Index: index, Sums: sums}
-		}
-		superseded = true
+		newerBegan = true
 	}
 	return diagnose.Comparison{}
 }

@@ -94,13 +94,12 @@ type Node struct {
 
 	ctx    context.Context // ends when the node has to stop; its cause says why
 	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup        // all goroutines of the node except end and deliverEvents
+	wg     sync.WaitGroup        // all goroutines of the node except end
 	done   chan struct{}         // closed when the node has ended; see end
 	err    atomic.Pointer[error] // set before the Stopped event; see Err
 
-	callbacks   callbacks
-	loopEnded   chan struct{} // closed when the event loop has returned
-	eventsEnded chan struct{} // closed when deliverEvents has returned
+	callbacks callbacks
+	loopEnded chan struct{} // closed when the event loop has returned
 }
 
 // newNode returns a node that has no member yet, and no goroutines.
@@ -108,9 +107,9 @@ func newNode(cfg Config) *Node {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.With("node", cfg.Self.Name),
 		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
-		reading: map[uint64]*read{}, done: make(chan struct{}), loopEnded: make(chan struct{}), eventsEnded: make(chan struct{}),
+		reading: map[uint64]*read{}, done: make(chan struct{}), loopEnded: make(chan struct{}),
 	}
-	n.backlog.cost.Store(int64(assumedCost))
+	n.backlog.limit.Store(minLimit)
 	n.hashes.rounds = map[uint64]*round{}
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
@@ -157,7 +156,7 @@ func Start(cfg Config) (*Node, error) {
 	n.spawn(n.loop)
 	n.spawn(n.appender)
 	n.spawn(func() { n.applier(a) })
-	go n.own(n.deliverEvents)
+	n.spawn(n.deliverEvents)
 	if _, ok := a.Machine.(statemachine.Hasher); ok && cfg.HashInterval > 0 {
 		n.spawn(n.compareStates)
 	}
@@ -165,7 +164,7 @@ func Start(cfg Config) (*Node, error) {
 	n.spawn(n.watchDisk)
 	n.waitWhenFull()
 	n.watchDamage()
-	go n.own(n.end)
+	go n.runOwned(n.end)
 	return n, nil
 }
 
@@ -207,7 +206,8 @@ func (n *Node) emit(e event.Event) {
 
 // deliverEvents calls Config.OnEvent with each event, in order, until the node ends.
 func (n *Node) deliverEvents() {
-	defer close(n.eventsEnded)
+	n.callbacks.delivering.Store(true)
+	defer n.callbacks.delivering.Store(false)
 	for {
 		es := n.events.take(n.ctx.Done())
 		if es == nil {

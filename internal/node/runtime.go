@@ -35,7 +35,12 @@ func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 }
 
 // Append implements member.Workers.
-func (b *runtime) Append(j member.AppendJob) { b.appends.put(j) }
+func (b *runtime) Append(j member.AppendJob) {
+	if j.Image != nil {
+		b.backlog.queuedIndex.Store(j.Image.Index) // the entries up to a received snapshot are never applied
+	}
+	b.appends.put(j)
+}
 
 // Apply implements member.Workers.
 func (b *runtime) Apply(j member.ApplyJob) {

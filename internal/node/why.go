@@ -37,7 +37,7 @@ func (n *Node) state(v *member.View) *diagnose.State {
 		DiskStalled:  max(time.Duration(self.DiskStalled)*time.Millisecond, n.loopStalled()),
 		ApplyStalled: time.Duration(self.ApplyStalled) * time.Millisecond,
 		Backlog:      n.slowApply(),
-		Comparison:   n.lastComparison(v),
+		Comparison:   n.reportedComparison(v),
 		SnapshotTime: v.SnapshotTime,
 		SnapshotErr:  v.SnapshotErr,
 		Transfers:    n.streams.transfers(now, n.cfg.SnapshotRate),

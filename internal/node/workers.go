@@ -87,7 +87,7 @@ func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished i
 	}
 	batch := a.LastBatch()
 	if batch.Applied > 0 {
-		n.backlog.measure(batch.Applied, time.Since(start))
+		n.backlog.measure(batch.Applied, time.Since(start), n.backlog.overloaded())
 	}
 	n.backlog.queued.Add(-int64(batch.Commands))
 	n.admitWaiting()

@@ -265,3 +265,31 @@ func (f writerFunc) Write(p []byte) (int, error) {
 	f(p)
 	return len(p), nil
 }
+
+type closing struct {
+	statemachine.Machine
+	closed *atomic.Bool
+}
+
+func (c closing) Close() error { c.closed.Store(true); return c.Machine.Close() }
+
+func TestMachineIsClosedAfterOnEvent(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var closed atomic.Bool
+		cfg := mustertest.New(t, mustertest.Options{Founders: 1}).Config("n1")
+		cfg.OnEvent = func(e event.Event) {
+			if _, last := e.(event.Stopped); !last {
+				if time.Sleep(100 * time.Millisecond); closed.Load() {
+					t.Errorf("the machine was closed during OnEvent(%s)", e.Kind())
+				}
+			}
+		}
+		n, err := muster.Start(t.Context(), cfg, closing{new(mustertest.Journal), &closed})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(n.Ready(context.Background()), n.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+}

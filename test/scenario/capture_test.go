@@ -129,10 +129,9 @@ func TestInstallAndCloseInterruptACapturedSnapshot(t *testing.T) {
 		c.Isolate("n3")
 		writeUntil("n3 needs a snapshot", func() bool { return n1.Status().First > c.Member("n3").Status().Last+1 })
 		c.Heal()
-		c.Agree(ctx)
-		if got := all["n3"].n.Load(); got != written || !c.Member("n3").Saw("snapshot_installed") {
-			t.Fatalf("n3 has counted %d commands, want %d from a snapshot", got, written)
-		}
+		c.Until(ctx, "n3 has caught up by a snapshot", func() bool {
+			return all["n3"].n.Load() == written && c.Member("n3").Saw("snapshot_installed")
+		})
 		writeUntil("n3 saves again", func() bool { return saves.Load() == 2 })
 		c.Crash("n3") // reports an error if Close gives up
 	})
@@ -227,6 +226,42 @@ func TestCommandSkippedByASnapshotHasAnUnknownOutcome(t *testing.T) {
 			}
 		case <-time.After(10 * time.Second):
 			t.Error("Propose still waits")
+		}
+	})
+}
+
+func TestSnapshotsStayStaggeredAfterAnInstall(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		var mu sync.Mutex
+		at := map[string][]int64{}
+		c := startCluster(t, counters{}.options(60<<10, func(name string, c *counter) statemachine.Memory {
+			c.onSave = func(n int64) { mu.Lock(); at[name] = append(at[name], n); mu.Unlock() }
+			return c
+		}))
+		members := c.Member("n1").Status().Members
+		f, l := c.Member(members[0].Name), c.Member(members[1].Name)
+		if err := l.Transfer(ctx, id(l)); err != nil {
+			t.Fatal(err)
+		}
+		write := func(n int) {
+			for range n {
+				proposeMany(t, l, "x", 1, 1000)
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+		write(130)
+		c.Isolate(f.Name)
+		write(150)
+		c.Heal()
+		c.Agree(ctx)
+		write(200)
+		mu.Lock()
+		defer mu.Unlock()
+		t.Logf("leader %s, %s installed; snapshots at %v", l.Name, f.Name, at)
+		a, b := at[f.Name], at[l.Name]
+		if d := a[len(a)-1] - b[len(b)-1]; d > -3 && d < 3 {
+			t.Error("both take their snapshots at the same time")
 		}
 	})
 }

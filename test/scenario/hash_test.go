@@ -2,6 +2,8 @@ package scenario_test
 
 import (
 	"bytes"
+	"errors"
+	"io"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -80,6 +82,10 @@ func TestDifferingStateIsNamed(t *testing.T) {
 					if propose(t, n1, "x"); !allSay(c, event.CodeStateDiffers, "n2 differs") {
 						t.Fatalf("the reason has disappeared\n%s", c.Describe())
 					}
+				}
+
+				if _, err := c.Member("n2").Backup(ctx, io.Discard); !errors.Is(err, muster.ErrRefused) {
+					t.Errorf("backup of the member that differs: %v", err)
 				}
 
 				c.Wipe("n2") // as the reason advises
@@ -162,6 +168,47 @@ func TestBackupReplacesDifferingStates(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if got := all["n3"].n.Load(); got != 21 || !noneSays(c, event.CodeStateDiffers) {
 			t.Errorf("n3 has the count %d, want 21\n%s", got, c.Describe())
+		}
+	})
+}
+
+func TestDifferenceOutlastsMissedRounds(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, all := t.Context(), counters{}
+		c := startCluster(t, hashEvery(time.Second, all.options(0, func(name string, c *counter) statemachine.Memory {
+			if name == "n2" {
+				return hashedCounter{counter: c, salt: 1}
+			}
+			return hashedCounter{counter: c}
+		})))
+		n1 := c.Member("n1")
+		c.Crash("n3")
+		c.Until(ctx, "n1 can't decide", func() bool { return why(n1, event.CodeStateDiffers, "n1 and n2", "n3 did not take part") })
+		c.Start("n3")
+		c.Until(ctx, "all name n2", func() bool { return allSay(c, event.CodeStateDiffers, "n2 differs") })
+		for _, name := range []string{"n3", "n2"} {
+			c.Crash(name)
+			if time.Sleep(6 * time.Second); !why(n1, event.CodeStateDiffers, "n2 differs") {
+				t.Errorf("n2 is not named while %s is down\n%s", name, c.Describe())
+			}
+			c.Start(name)
+		}
+	})
+}
+
+// The member tries again at each tick. If it tried again at once, time would stand still here.
+func TestJoinWaitsForACapturedHash(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		opt := hashEvery(time.Second, counters{}.options(0, func(_ string, c *counter) statemachine.Memory {
+			return capturedHash{hashedCounter{counter: c, hashTime: 2 * time.Second}}
+		}))
+		opt.Founders = 1
+		c := startCluster(t, opt)
+		time.Sleep(1500 * time.Millisecond)
+		began := time.Now()
+		c.Join(t.Context(), "n2")
+		if took := time.Since(began); took < time.Second {
+			t.Errorf("the join took %v, so the state was captured twice at once", took)
 		}
 	})
 }

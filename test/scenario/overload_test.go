@@ -3,6 +3,8 @@ package scenario_test
 import (
 	"context"
 	"errors"
+	"io"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -158,5 +160,127 @@ func TestLostCommandsDoNotBlockTheQueue(t *testing.T) {
 		time.Sleep(time.Second)
 		propose(t, m, "later")
 		callers.Wait()
+	})
+}
+
+// mixed takes slowApply for the command "x", and almost no time for others.
+type mixed struct{ *counter }
+
+func (m mixed) Apply(command []byte) statemachine.Result {
+	if string(command) == "x" {
+		time.Sleep(slowApply)
+	}
+	return m.n.Add(1)
+}
+
+func TestCheapCommandsDoNotAdmitABurstOfSlowOnes(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, counters{}.options(0, func(_ string, c *counter) statemachine.Memory { return mixed{c} }))
+		m := c.Leader(t.Context())
+		var o tally
+		var callers sync.WaitGroup
+		for range 5 {
+			propose(t, m, "cheap")
+			propose(t, m, "cheap")
+			for range 200 {
+				callers.Go(func() { o.propose(t.Context(), m, 2*time.Second) })
+			}
+			callers.Wait()
+		}
+		if o.applied.Load() < 200 || o.other.Load() > 50 {
+			t.Errorf("%d applied, %d refused, %d other", o.applied.Load(), o.refused.Load(), o.other.Load())
+		}
+	})
+}
+
+func TestSlowSyncsCauseNoRefusals(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var stall atomic.Bool
+		c := startCluster(t, mustertest.Options{Machine: func(string) statemachine.Machine {
+			return &mustertest.Journal{Before: func(uint64, []statemachine.Entry) error {
+				if stall.Load() {
+					time.Sleep(200 * time.Millisecond) // for each batch, whatever its size
+				}
+				return nil
+			}}
+		}})
+		m := c.Leader(t.Context())
+		propose(t, m, "a")
+		stall.Store(true)
+		propose(t, m, "b")
+		propose(t, m, "c")
+		var o tally
+		var callers sync.WaitGroup
+		for range 500 {
+			callers.Go(func() { o.propose(t.Context(), m, 7*time.Second) })
+		}
+		callers.Wait()
+		if o.refused.Load() > 0 {
+			t.Errorf("%d applied, %d refused, %d other; why: %v", o.applied.Load(), o.refused.Load(), o.other.Load(), mustertest.Reasons(m.Why()))
+		}
+	})
+}
+
+type slowLoad struct {
+	*counter
+	slow, loading *atomic.Bool
+}
+
+func (s slowLoad) Load(r io.Reader) error {
+	if s.slow.Load() {
+		s.loading.Store(true)
+		time.Sleep(400 * time.Millisecond)
+	}
+	return s.counter.Load(r)
+}
+
+func TestEntriesInASnapshotAreNoBacklog(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var slow, loading atomic.Bool
+		c := startCluster(t, counters{}.options(16<<10, func(_ string, c *counter) statemachine.Memory {
+			c.applyTime = 10 * time.Millisecond
+			return slowLoad{c, &slow, &loading}
+		}))
+		l, f := c.Leader(t.Context()), follower(t.Context(), c)
+		proposeMany(t, f, "x", 3, 10)
+		c.Isolate(f.Name)
+		proposeMany(t, l, "x", 300, 200)
+		slow.Store(true)
+		c.Heal()
+		c.Until(t.Context(), "loading", loading.Load)
+		if why(f, event.CodeApplySlow) {
+			t.Errorf("why: %v", f.Why())
+		}
+		if _, err := f.Propose(within(t, 2*time.Second), []byte("y")); err != nil {
+			t.Errorf("Propose: %v", err)
+		}
+	})
+}
+
+// uneven takes ten times slowApply for one command in ten, at irregular distances.
+type uneven struct{ *counter }
+
+func (m uneven) Apply([]byte) statemachine.Result {
+	n := m.n.Add(1)
+	if rand.New(rand.NewPCG(uint64(n), 0)).IntN(10) == 0 {
+		time.Sleep(10 * slowApply)
+	}
+	return n
+}
+
+func TestOverloadWithUnevenCommands(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startCluster(t, counters{}.options(0, func(_ string, c *counter) statemachine.Memory { return uneven{c} }))
+		var o tally
+		var callers sync.WaitGroup
+		for i := range 4000 {
+			callers.Go(func() { o.propose(t.Context(), c.Member(c.Founders()[i%3]), 2*time.Second) })
+			time.Sleep(5 * time.Millisecond)
+		}
+		callers.Wait()
+		t.Logf("%d applied, %d refused, %d other", o.applied.Load(), o.refused.Load(), o.other.Load())
+		if o.applied.Load() < 4*o.other.Load() {
+			t.Error("too many commands have an unknown outcome")
+		}
 	})
 }
