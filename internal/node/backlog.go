@@ -60,13 +60,13 @@ type caller struct {
 	number   int64         // one more than that of the caller before it
 }
 
-// patience returns the longest wait that the caller accepts before its command is applied. It
-// leaves a third of the time for the command itself, and for errors of the estimate.
-func (c *caller) patience() time.Duration {
-	if c.deadline.IsZero() {
+// patience returns the longest wait that a caller with this deadline accepts before its command
+// is applied. It leaves a third of the time for the command itself, and for errors of the estimate.
+func patience(deadline time.Time) time.Duration {
+	if deadline.IsZero() {
 		return math.MaxInt64
 	}
-	return time.Until(c.deadline) / 3 * 2
+	return time.Until(deadline) / 3 * 2
 }
 
 // unapplied returns the number of committed commands that are not applied. Raft passes only a
@@ -76,29 +76,30 @@ func (n *Node) unapplied() int64 {
 	return n.backlog.queued.Load() + int64(max(n.live.committed.Load(), passed)-passed)
 }
 
-// backlogWithin reports whether a new command would get behind a backlog of at most d. It assumes
-// that each other member has as many uncommitted commands as this one.
-func (n *Node) backlogWithin(d time.Duration) bool {
+// hasRoomFor reports whether the backlog is short enough for a command with this deadline. It
+// assumes that each other member has as many uncommitted commands as this one.
+func (n *Node) hasRoomFor(deadline time.Time) bool {
 	b, members := &n.backlog, int64(max(1, len(n.live.view.Load().Membership.Members)))
 	unapplied, uncommitted := n.unapplied(), b.uncommitted.Load()
-	return unapplied+uncommitted < b.limit.Load() && b.timeFor(unapplied+members*uncommitted) <= d
+	wait := b.timeFor(unapplied + members*uncommitted)
+	return unapplied+uncommitted < b.limit.Load() && (wait <= shortBacklog || wait <= min(maxBacklog, patience(deadline)))
 }
 
 // admit waits until a command may be proposed, and counts it as uncommitted.
 func (n *Node) admit(ctx context.Context) error {
 	b := &n.backlog
-	if b.waiting.Load() == 0 && n.backlogWithin(shortBacklog) {
+	deadline, _ := ctx.Deadline()
+	if b.waiting.Load() == 0 && n.hasRoomFor(deadline) {
 		b.uncommitted.Add(1)
 		return nil
 	}
-	c := &caller{admitted: make(chan struct{})}
-	c.deadline, _ = ctx.Deadline()
+	c := &caller{deadline: deadline, admitted: make(chan struct{})}
 	if waits, err := n.enqueue(c); !waits {
 		return err
 	}
 	var recheck <-chan time.Time
 	if !c.deadline.IsZero() {
-		ticker := time.NewTicker(min(max(c.patience()/3, time.Millisecond), 2*maxBacklog))
+		ticker := time.NewTicker(min(max(patience(c.deadline)/3, time.Millisecond), 2*maxBacklog))
 		defer ticker.Stop()
 		recheck = ticker.C
 	}
@@ -168,7 +169,7 @@ func (n *Node) refuseIfLate(c *caller) error {
 	}
 	ahead := min(c.number-b.callers.Front().Value.(*caller).number, b.waiting.Load()-1)
 	commands := unapplied + b.uncommitted.Load() + ahead
-	if wait := b.timeFor(commands); wait > c.patience() {
+	if wait := b.timeFor(commands); wait > patience(c.deadline) {
 		b.refusedAt.Store(new(time.Now()))
 		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
 			ErrOverloaded, wait.Round(time.Millisecond), commands)
@@ -190,7 +191,7 @@ func (n *Node) admitWaitingLocked() {
 	b := &n.backlog
 	for b.callers.Len() > 0 {
 		c := b.callers.Front().Value.(*caller)
-		if !n.backlogWithin(max(shortBacklog, min(maxBacklog, c.patience()))) {
+		if !n.hasRoomFor(c.deadline) {
 			return
 		}
 		b.wake(c)
