@@ -241,7 +241,6 @@ func (n *Node) Err() error { return classify(n.node().Err()) }
 // contains the port that was chosen.
 func (n *Node) PeerAddr() string { return n.addr }
 
-
 // DiskSpace measures the free and the total space for the data directory, in bytes; see
 // [Config.DiskSpace]. It may block while the disk is stalled.
 func (n *Node) DiskSpace() (free, total int64, err error) { return n.node().DiskSpace() }

@@ -55,7 +55,7 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	}
 	resp, err := do(req.Clone(ctx))
 	if err == nil && resp.StatusCode == http.StatusUnauthorized && c.User != "" && method == http.MethodGet {
-		_ = resp.Body.Close() // the response is not needed
+		_ = resp.Body.Close()                // the response is not needed
 		req.SetBasicAuth(c.User, c.Password) // the program authenticates all requests
 		resp, err = do(req)
 	}
