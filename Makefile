@@ -71,7 +71,10 @@ vet: ## go vet, here and in the other modules
 	cd test/etcd && $(GO) vet ./...
 	cd test/etcd/kubernetes && GOFLAGS=-trimpath $(GO) vet ./...
 
-LINT := $(abspath $(LINTER)) run
+# The linter's cache holds the paths of the checkout that filled it. With those of a deleted
+# checkout, the linter reports findings that a comment or a rule excludes.
+LINT_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/golangci-lint/checkout$(subst /,-,$(CURDIR))
+LINT := GOLANGCI_LINT_CACHE='$(LINT_CACHE)' $(abspath $(LINTER)) run
 
 # The module of Kubernetes' tests is linted only at full depth: it has two files, but the
 # linter analyzes all that they import.
