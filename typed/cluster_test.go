@@ -135,6 +135,7 @@ func (c *listCluster) submitUnanswered(ctx context.Context, key string, i item) 
 	c.fill(ctx, leader)
 	c.Heal()
 	submitting.Wait()
+	synctest.Wait() // another goroutine delivers the events
 	if !slices.ContainsFunc(c.Member(follower).Events(), func(e event.Event) bool { _, ok := e.(event.SnapshotInstalled); return ok }) {
 		c.t.Error("the follower has received no snapshot")
 	}
