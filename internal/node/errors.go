@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 )
 
 // Package muster exports and documents these errors.
@@ -23,8 +24,15 @@ var (
 
 // withContext adds the error of ctx to err, if ctx has ended and err is not nil.
 func withContext(ctx context.Context, err error) error {
-	if ended := ctx.Err(); err != nil && ended != nil && !errors.Is(err, ended) {
-		return fmt.Errorf("%w: %w", err, ended)
+	if err == nil {
+		return nil
 	}
-	return err
+	cause := ctx.Err()
+	if deadline, ok := ctx.Deadline(); ok && cause == nil && !time.Now().Before(deadline) {
+		cause = context.DeadlineExceeded // the deadline of a connection may pass before ctx ends
+	}
+	if cause == nil || errors.Is(err, cause) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, cause)
 }

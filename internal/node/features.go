@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -45,7 +44,7 @@ func (n *Node) tryRequire(ctx context.Context, f cluster.Feature) error {
 	// lags could be restarted with an earlier release, and apply the log differently.
 	record := func(ctx context.Context, m cluster.Member) error { return n.recordFeature(ctx, m, f) }
 	if err := forEachMember(ctx, v, record); err != nil {
-		return matchContext(ctx, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
+		return withContext(ctx, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
 	}
 	r := wire.Requirement{Feature: f}
 	for _, m := range v.Membership.Members {
@@ -93,19 +92,7 @@ func (n *Node) unconfirmed(ctx context.Context, err error) error {
 	if n.ctx.Err() != nil {
 		return n.stoppedErr()
 	}
-	return matchContext(ctx, n.cfg.RefusedError(string(wire.RefusedFeature), err.Error()))
-}
-
-// matchContext makes err match the error of ctx if ctx has ended.
-func matchContext(ctx context.Context, err error) error {
-	cause := ctx.Err()
-	if deadline, ok := ctx.Deadline(); ok && cause == nil && !time.Now().Before(deadline) {
-		cause = context.DeadlineExceeded // the deadline of a connection may pass before ctx ends
-	}
-	if cause == nil || errors.Is(err, cause) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", err, cause)
+	return withContext(ctx, n.cfg.RefusedError(string(wire.RefusedFeature), err.Error()))
 }
 
 // forEachMember runs step for all members at the same time, and returns their errors.

@@ -83,11 +83,6 @@ func (x *handler) Control(ctx context.Context, peer wire.Hello, req wire.Request
 	return wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}}
 }
 
-// notMemberResponse is the response to a request that only members may send.
-func notMemberResponse() wire.Response {
-	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
-}
-
 // roundTrip calls Config.OnRoundTrip.
 func (n *Node) roundTrip(to cluster.NodeID, took time.Duration) {
 	if n.cfg.OnRoundTrip != nil {

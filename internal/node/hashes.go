@@ -146,7 +146,7 @@ func (n *Node) sameFeatures(peer wire.Hello) bool {
 // answerHash records a peer's hash, and responds with this member's hash at the same index.
 func (n *Node) answerHash(peer wire.Hello, theirs wire.StateHash) wire.Response {
 	if v := n.live.view.Load(); !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
-		return notMemberResponse()
+		return member.NotMemberResponse()
 	}
 	own := &wire.StateHash{}
 	if n.sameFeatures(peer) {

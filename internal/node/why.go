@@ -114,7 +114,7 @@ func (n *Node) fetchReport(ctx context.Context, addr string, m cluster.Member) e
 func (n *Node) answerReach(peer wire.Hello) wire.Response {
 	v := n.live.view.Load()
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID {
-		return notMemberResponse()
+		return member.NotMemberResponse()
 	}
 	s := n.state(v)
 	why, err := json.Marshal(diagnose.Why(s))

@@ -69,7 +69,7 @@ func (m *Member) RecordFeature(f cluster.Feature) wire.Response {
 // handleRequire responds to a peer's [wire.Require].
 func (m *Member) handleRequire(peer wire.Hello, r wire.Require) wire.Response {
 	if !m.InCluster() || peer.ClusterID != m.state.ClusterID {
-		return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+		return NotMemberResponse()
 	}
 	return m.RecordFeature(r.Feature)
 }

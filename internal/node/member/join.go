@@ -33,6 +33,11 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 	}
 }
 
+// NotMemberResponse returns the response to a request that only members of this cluster may send.
+func NotMemberResponse() wire.Response {
+	return wire.Response{Nack: &wire.Nack{Code: "not_a_member", Reason: "only members of the same cluster may ask"}}
+}
+
 // handleJoin handles a node's request to be added. Only the leader decides; other members
 // forward the request to it.
 func (m *Member) handleJoin(peer wire.Hello, j wire.Join, reply func(wire.JoinReply)) {
