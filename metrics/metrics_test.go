@@ -57,7 +57,7 @@ func (f *fixture) start(names ...string) {
 }
 
 // scrape returns the sum of each metric of a member. For a histogram, that is the number of samples.
-// Reasons also appear by their codes.
+// The result also has the sum for each value of the label code.
 func (f *fixture) scrape(name string) map[string]float64 {
 	f.t.Helper()
 	families, err := f.registry.Gather()

@@ -2,7 +2,7 @@ package mustertest
 
 import "github.com/musterhq/muster/statemachine"
 
-// guard stands between a node and its state machine, so that the test can read the state
+// guard wraps the state machine of a node with a lock, so that the test can read the state
 // between two calls of the node.
 type guard struct {
 	statemachine.Machine
@@ -10,14 +10,14 @@ type guard struct {
 	// lock holds a value during each call that reads or changes the state. It is a channel
 	// because a goroutine that waits for a mutex stops the clock of a synctest bubble.
 	lock    chan struct{}
-	valid   bool   // the machine is open, and no call has failed that changes the state
+	valid   bool   // the machine is open, and the last change of the state has succeeded
 	through uint64 // the index of the state
 }
 
 // newGuard returns a guard for m, and the machine to pass to the node.
 //
-// That machine is a Capturer and a Hasher only if m is. It always has the other optional
-// interfaces, because each has results that mean the same to a node as its absence.
+// The returned machine is a Capturer or a Hasher only if m is. It always implements the other
+// optional interfaces. If m lacks one of them, its methods return results that have no effect.
 func newGuard(m statemachine.Machine) (*guard, statemachine.Machine) {
 	g := &guard{Machine: m, lock: make(chan struct{}, 1)}
 	_, captures := m.(statemachine.Capturer)

@@ -7,25 +7,25 @@ import (
 )
 
 const (
-	// minLimit is the number of commands that may be in progress whatever has been measured.
+	// minLimit is the lowest value of applyRate.limit.
 	minLimit = 32
-	// largeBatch is the size from which the time of a batch is taken to depend mainly on its commands.
+	// largeBatch is the number of commands from which the fixed time of a batch is ignored.
 	largeBatch = 8
 	// minBatch is the size below which a batch is never ended early.
 	minBatch = 16
 )
 
 // applyRate estimates the speed of the state machine. A batch takes a fixed time, as for a sync,
-// and a time for each command. Only the second can overload the machine, because larger batches
-// make up for the first. The applier calls measure; any goroutine may read the results.
+// and a time for each command. Only the time for each command limits the throughput, because
+// batches grow under load. The applier calls measure; any goroutine may read the results.
 type applyRate struct {
 	cost atomic.Int64 // time for one command, in nanoseconds
-	// limit is the number of commands up to which cost is trusted. It grows with the batches, so
-	// that a few cheap commands don't let a large burst of expensive ones into the log.
+	// limit is the maximum number of admitted commands that are not applied. It grows with the batches,
+	// so that a few cheap commands don't let a large burst of expensive ones into the log.
 	limit atomic.Int64
 
 	last batchTime
-	// The sums of the sizes and durations of all batches, in which older ones count less.
+	// Exponentially weighted sums of the sizes and the durations of all batches.
 	recentCommands, recentTime float64
 }
 
@@ -49,9 +49,9 @@ func (r *applyRate) measure(commands int, took time.Duration, overloaded bool) {
 	cost := batch.perCommand()
 	r.recentCommands, r.recentTime = r.recentCommands*7/8+float64(commands), r.recentTime*7/8+float64(took)
 	switch {
-	case overloaded: // the average is steadier than two batches, whose commands may differ widely
+	case overloaded: // commands may differ widely in cost, so use the average of many batches
 		cost = time.Duration(r.recentTime / r.recentCommands)
-	case large.commands >= 2*small.commands: // the difference of the two contains no fixed time
+	case large.commands >= 2*small.commands: // subtracting one batch from the other cancels the fixed time
 		difference := batchTime{large.commands - small.commands, max(0, large.took-small.took)}
 		cost = min(large.perCommand(), difference.perCommand())
 	case commands < largeBatch: // a single slow command, or a slow sync, must cause no refusals
@@ -64,7 +64,8 @@ func (r *applyRate) measure(commands int, took time.Duration, overloaded bool) {
 		growth = 16
 	}
 	limit := max(minLimit, growth*batch.commands)
-	if large.commands >= largeBatch { // otherwise cost no longer comes from the batches that raised the limit
+	// Two small batches say little about the cost of a burst, so they reset the limit.
+	if large.commands >= largeBatch {
 		limit = max(limit, r.limit.Load()*31/32)
 	}
 	r.limit.Store(limit)

@@ -34,7 +34,7 @@ func goroutineID() uint64 {
 	return id
 }
 
-// runOwned calls f, and meanwhile counts the calling goroutine as one that Close waits for.
+// runOwned calls f. While f runs, InCallback returns true on the calling goroutine.
 func (n *Node) runOwned(f func()) {
 	id := goroutineID()
 	n.callbacks.goroutines.Store(id, nil)

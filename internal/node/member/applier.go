@@ -56,7 +56,7 @@ type Applier struct {
 	// to dir; wait returns the result. Capture may return [ErrCaptureBusy].
 	Capture func(dir string) (wait func() error, err error)
 
-	// MaxCommands, if not 0, ends a batch after the entry with which it has that many commands.
+	// MaxCommands, if not 0, is the number of commands at which a batch ends. An entry is never split.
 	MaxCommands int
 
 	begun   int // entries of the first job that earlier batches have applied
@@ -72,9 +72,9 @@ type Applier struct {
 
 // Batch describes what a call of [Applier.RunBatch] has done.
 type Batch struct {
-	Commands  int  // commands in its entries
-	Applied   int  // those of the commands that the state machine did not contain already
-	HashPoint bool // it ended with a [wire.HashPoint], and the state machine is at that index
+	Commands  int  // number of commands in the batch
+	Applied   int  // number of them that the state machine applied; it contained the others already
+	HashPoint bool // the batch ended with a [wire.HashPoint], and the state machine is at that index
 }
 
 // IsHashPoint reports whether e is a [wire.HashPoint].

@@ -184,7 +184,7 @@ func (m *Member) Completed(c Completion) {
 // the member. If the disk is only full, the snapshot is tried again.
 func (m *Member) snapshotDone(err error) {
 	if errors.Is(err, ErrCaptureBusy) {
-		m.snapshots.taking, m.snapshots.retryAt = false, m.ticks+1 // whatever needs the snapshot asks again
+		m.snapshots.taking, m.snapshots.retryAt = false, m.ticks+1 // a snapshot that is still needed is requested again
 		return
 	}
 	m.snapshots.taking, m.snapshots.err = false, err
@@ -203,7 +203,7 @@ func (m *Member) snapshotDone(err error) {
 
 // useSnapshot makes a new snapshot current, and compacts the log up to the previous
 // snapshot. The entries between the two snapshots are kept for followers that are
-// slightly behind. logged is the part of loggedBytes that the snapshot settles.
+// slightly behind. logged is subtracted from the bytes that count towards the next snapshot.
 func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged int64) {
 	s := &m.snapshots
 	s.loggedBytes = max(0, s.loggedBytes-logged)
