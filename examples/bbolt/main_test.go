@@ -136,6 +136,7 @@ func TestMembersRecover(t *testing.T) {
 		write(3)
 		c.Start("n3")
 		recovered("n3")
+		synctest.Wait() // another goroutine delivers the events
 		if !c.Member("n3").Saw("snapshot_installed") {
 			t.Errorf("n3 has received no snapshot: %v", c.Member("n3").Events())
 		}
