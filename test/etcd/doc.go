@@ -7,6 +7,7 @@
 //   - ctl: compares the output of etcdctl commands.
 //   - flags: checks the flags that etcd's help lists.
 //   - migration: moves data between etcd and muster, by snapshot and live.
+//   - procedures: runs the procedures of operators on etcd and on muster.
 //   - robustness: kills members and checks the histories with etcd's validators.
 //
 // Two directories are modules of their own: kubernetes runs the tests of Kubernetes'
