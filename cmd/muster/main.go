@@ -6,7 +6,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -43,19 +42,25 @@ type app struct {
 
 // run executes a command line.
 func (a *app) run(args []string) exit.Code {
+	out := newCheckedOutput(unchecked(a.out))
+	defer out.cancel(nil)
+	a.out, args = out, etcdArgs(args)
 	root := a.rootCommand()
 	parsed := false // flags and arguments are correct
 	root.PersistentPreRun = func(*cobra.Command, []string) { parsed = true }
-	root.SetArgs(etcdArgs(args))
+	root.SetArgs(args)
 	root.SetIn(a.in)
 	root.SetOut(a.out)
 	root.SetErr(a.err)
-	cmd, err := root.ExecuteContextC(context.Background())
+	cmd, err := checkCommand(root, args)
 	if err == nil {
+		cmd, err = root.ExecuteContextC(out.ctx)
+	}
+	if err = out.check(err); err == nil {
 		return exit.OK
 	}
 	a.printError(err)
-	if parsed {
+	if parsed || exit.CodeOf(err) == exit.Output {
 		return exit.CodeOf(err)
 	}
 	fmt.Fprintf(a.err, "Run `%s --help` for the usage.\n", cmd.CommandPath())
@@ -65,9 +70,9 @@ func (a *app) run(args []string) exit.Code {
 // printError prints an error, and the hint that belongs to it.
 func (a *app) printError(err error) {
 	text := withFlagNames(strings.TrimSpace(err.Error()))
-	fmt.Fprintf(a.err, "muster: %s\n", strings.ReplaceAll(text, "\n", "\n        "))
+	fmt.Fprintf(a.err, "muster: %s\n", escapeLines(text, "        "))
 	if e, ok := errors.AsType[*exit.Error](err); ok && e.Hint != "" {
-		fmt.Fprintln(a.err, e.Hint)
+		fmt.Fprintln(a.err, escapeLines(e.Hint, ""))
 	}
 }
 
@@ -119,20 +124,6 @@ find each other, form a cluster, and replace members that fail.
 	return root
 }
 
-// suggestFlag adds the most similar flag to the error about an unknown one.
-func suggestFlag(cmd *cobra.Command, err error) error {
-	unknown, ok := errors.AsType[*pflag.NotExistError](err)
-	if !ok {
-		return err
-	}
-	var known []string
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { known = append(known, f.Name) })
-	if similar := config.Closest(unknown.GetSpecifiedName(), known); similar != "" {
-		return fmt.Errorf("%w; did you mean --%s?", err, similar)
-	}
-	return err
-}
-
 // noArgs refuses arguments.
 var noArgs = wantArgs(0, 0)
 
@@ -174,6 +165,6 @@ func printUsage(cmd *cobra.Command) error {
 	for _, flags := range []*pflag.FlagSet{cmd.LocalFlags(), cmd.InheritedFlags()} {
 		text = strings.Replace(text, flags.FlagUsages(), flags.FlagUsagesWrapped(100), 1)
 	}
-	_, err := io.WriteString(out, text)
-	return err
+	fmt.Fprint(out, text)
+	return nil
 }

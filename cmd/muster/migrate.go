@@ -265,7 +265,7 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		revision, err := migration.Back(ctx, from, to, *options, func(activity string) {
 			if activity != last {
 				last = activity
-				fmt.Fprintln(a.err, activity)
+				printf(a.err, "%s\n", activity)
 			}
 		})
 		if err != nil {
@@ -276,7 +276,7 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 		defer cancel()
 		if st.Phase != migration.None {
 			if err := s.migration().NoteReturn(ctx, result); err != nil {
-				fmt.Fprintf(a.err, "warning: `muster migrate status` may not show this move: %v\n", err)
+				printf(a.err, "warning: `muster migrate status` may not show this move: %v\n", err)
 			}
 		}
 		return s.print(result, func(w io.Writer) {

@@ -17,7 +17,7 @@ func (s *session) printMigration(st migration.Status, err error) error {
 	return s.print(st, func(w io.Writer) {
 		line := func(show bool, name, format string, args ...any) {
 			if show {
-				fmt.Fprintf(w, "%-12s %s\n", name, fmt.Sprintf(format, args...))
+				printf(w, "%-12s %s\n", name, fmt.Sprintf(format, args...))
 			}
 		}
 		line(true, "phase", "%s: %s", st.Phase, describePhase(st))

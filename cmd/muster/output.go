@@ -66,7 +66,7 @@ func (a *app) newProgress() func(format string, args ...any) {
 	return func(format string, args ...any) {
 		if time.Since(printed) >= time.Second {
 			printed = time.Now()
-			fmt.Fprintf(a.err, format+"\n", args...)
+			printf(a.err, format+"\n", args...)
 		}
 	}
 }
@@ -115,11 +115,15 @@ func (s *session) printDone(done admin.Done, err error) error {
 	if err != nil {
 		return err
 	}
-	return s.print(done, func(w io.Writer) { fmt.Fprintln(w, done.Done) })
+	return s.print(done, func(w io.Writer) { printf(w, "%s\n", done.Done) })
 }
 
-// table prints rows below a header. Columns whose header begins with "#" hold numbers
-// and are aligned to the right.
+// maxColumnWidth is the width of the widest cell to which the other cells of its column are padded.
+// A wider cell shifts the rest of its own row, so that it doesn't add its size to every row.
+const maxColumnWidth = 64
+
+// table prints rows below a header, and escapes their cells. Columns whose header begins with "#"
+// hold numbers and are aligned to the right.
 func table(w io.Writer, header []string, rows [][]string) {
 	width := make([]int, len(header))
 	right := make([]bool, len(header))
@@ -130,13 +134,16 @@ func table(w io.Writer, header []string, rows [][]string) {
 	rows = append([][]string{head}, rows...)
 	for _, row := range rows {
 		for i, cell := range row {
-			width[i] = max(width[i], utf8.RuneCountInString(cell))
+			if n := utf8.RuneCountInString(escape(cell)); n <= maxColumnWidth {
+				width[i] = max(width[i], n)
+			}
 		}
 	}
 	for _, row := range rows {
 		var line strings.Builder
 		for i, cell := range row {
-			padding := strings.Repeat(" ", width[i]-utf8.RuneCountInString(cell))
+			cell = escape(cell)
+			padding := strings.Repeat(" ", max(0, width[i]-utf8.RuneCountInString(cell)))
 			if right[i] {
 				line.WriteString(padding + cell + "  ")
 			} else {

@@ -41,24 +41,24 @@ by commas:
 
 func printPlan(w io.Writer, p event.Forecast) {
 	if p.If != "" {
-		fmt.Fprintf(w, "If:    %s\n", p.If)
+		printf(w, "If:    %s\n", p.If)
 	}
-	fmt.Fprintf(w, "Now:   %s\n", strengthText(p.Before))
+	printf(w, "Now:   %s\n", strengthText(p.Before))
 	if p.Refused != nil {
 		fmt.Fprintln(w, "\nThis would be refused:")
 		printReasons(w, []event.Reason{*p.Refused})
 		return
 	}
 	for i, c := range p.Changes {
-		fmt.Fprintf(w, "\n%d. %s\n", i+1, c.Text)
+		printf(w, "\n%d. %s\n", i+1, c.Text)
 		for _, r := range c.Why {
-			fmt.Fprintf(w, "     %s\n", r.Text)
+			printf(w, "     %s\n", r.Text)
 		}
 	}
 	if len(p.Changes) == 0 {
 		fmt.Fprintln(w, "\nNothing would change.")
 	} else {
-		fmt.Fprintf(w, "\nThen:  %s\n", strengthText(p.After))
+		printf(w, "\nThen:  %s\n", strengthText(p.After))
 	}
 	if len(p.Waiting) > 0 {
 		fmt.Fprintln(w, "\nThe cluster would wait for:")

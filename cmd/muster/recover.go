@@ -114,7 +114,7 @@ func (a *app) proposeForceNew(dir string) error {
 
 func printInspection(w io.Writer, r *muster.Inspection) {
 	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))
+		printf(w, "%-13s %s\n", name, fmt.Sprintf(format, args...))
 	}
 	line("member", "%s (%s), incarnation %s, starts: %d", r.Name, r.ID, r.Incarnation, r.Epoch)
 	if r.ClusterID.IsZero() {
@@ -130,7 +130,7 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 	line("committed", "at least to index %d; %d later entries may be committed or not", r.Committed, r.LastIndex-r.Committed)
 	line("snapshot", "index %d; the log begins at index %d", r.Snapshot, r.First)
 	if len(r.Members) > 0 {
-		fmt.Fprintf(w, "\nMembers at the last entry%s:\n\n", map[bool]string{true: ", during a change of the voters"}[r.Joint])
+		printf(w, "\nMembers at the last entry%s:\n\n", map[bool]string{true: ", during a change of the voters"}[r.Joint])
 		var rows [][]string
 		for _, m := range r.Members {
 			rows = append(rows, []string{m.ID.String(), m.Name, m.Role.String(), m.PeerAddr, dash(m.Zone)})
@@ -138,10 +138,10 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
 	if r.Unfit != "" {
-		fmt.Fprintf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
+		printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
 		return
 	}
-	fmt.Fprintf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
+	printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
 	fmt.Fprintln(w, "The first number that differs decides: the member with the higher one has more data.")
 	if r.Role() == cluster.Learner {
@@ -153,15 +153,15 @@ func printReformation(w io.Writer, r *muster.Reformation) {
 	if r.Before {
 		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
 	}
-	fmt.Fprintf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n", r.Cluster, r.ClusterID, r.Name, r.Generation)
-	fmt.Fprintf(w, "Kept: the log up to index %d. It was unknown whether the last %d entries were committed.\n", r.Kept, r.Unknown)
-	fmt.Fprintf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
+	printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n", r.Cluster, r.ClusterID, r.Name, r.Generation)
+	printf(w, "Kept: the log up to index %d. It was unknown whether the last %d entries were committed.\n", r.Kept, r.Unknown)
+	printf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
 	var rows [][]string
 	for _, t := range r.Lost {
 		rows = append(rows, []string{t.ID.String(), t.Name})
 	}
 	table(w, []string{"ID", "NAME"}, rows)
-	fmt.Fprintf(w, `
+	printf(w, `
 Next:
   1. Start %s with the same flags as before. It serves clients at once.
   2. Move the data directories of the other members away, if you may need them.

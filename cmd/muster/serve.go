@@ -61,7 +61,7 @@ command line has priority over the environment, and the environment over the fil
 
 // serve runs a server until it ends or receives a signal.
 func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []string) error {
-	out, closeLog, err := logging.Open(flags.LogOutputs, a.out, a.err)
+	out, closeLog, err := logging.Open(flags.LogOutputs, unchecked(a.out), a.err)
 	if err != nil {
 		return exit.Usagef("%w", err)
 	}

@@ -37,15 +37,15 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 	if st.Leader != 0 {
 		leader = fmt.Sprintf("%s (%s)", st.LeaderName, st.Leader)
 	}
-	fmt.Fprintf(w, "cluster  %s  %s\nleader   %s\nterm     %d\n", st.Cluster, st.ClusterID, leader, st.Term)
+	printf(w, "cluster  %s  %s\nleader   %s\nterm     %d\n", st.Cluster, st.ClusterID, leader, st.Term)
 	if st.Generation > 0 {
-		fmt.Fprintf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
+		printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
 	}
 	if st.Joint {
 		fmt.Fprintln(w, "the voters are being changed")
 	}
 	if st.Paused != "" {
-		fmt.Fprintf(w, "automatic changes of the members are paused: %s\n", st.Paused)
+		printf(w, "automatic changes of the members are paused: %s\n", st.Paused)
 	}
 	fmt.Fprintln(w)
 	slices.SortStableFunc(st.Members, func(a, b admin.MemberLine) int {

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io"
 	"regexp"
 	"runtime"
@@ -91,7 +90,7 @@ func (a *app) versionCommand() *cobra.Command {
 				{"commit", v.Commit}, {"date", v.Date}, {"module", v.Module},
 			} {
 				if line[1] != "" {
-					fmt.Fprintln(w, line[0], line[1])
+					printf(w, "%s %s\n", line[0], line[1])
 				}
 			}
 		})

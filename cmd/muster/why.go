@@ -41,11 +41,11 @@ func printWhy(w io.Writer, endpoint string, why admin.WhyAnswer) {
 	who := cmp.Or(why.Node, why.ID.String())
 	switch {
 	case why.Stage == "removed":
-		fmt.Fprintf(w, "%s at %s was removed from its cluster.\n", who, endpoint)
+		printf(w, "%s at %s was removed from its cluster.\n", who, endpoint)
 	case why.ClusterID.IsZero():
-		fmt.Fprintf(w, "%s at %s is in no cluster yet (its cluster name is %q).\n", who, endpoint, why.Cluster)
+		printf(w, "%s at %s is in no cluster yet (its cluster name is %q).\n", who, endpoint, why.Cluster)
 	default:
-		fmt.Fprintf(w, "%s at %s is a member of %q (%s), now %s.\n", who, endpoint, why.Cluster, why.ClusterID, why.State)
+		printf(w, "%s at %s is a member of %q (%s), now %s.\n", who, endpoint, why.Cluster, why.ClusterID, why.State)
 	}
 	sections := whySections(why)
 	if len(why.Reasons) == 0 {
@@ -53,12 +53,12 @@ func printWhy(w io.Writer, endpoint string, why admin.WhyAnswer) {
 	}
 	for _, s := range sections {
 		if len(sections) > 1 || s.title != ownTitle {
-			fmt.Fprintf(w, "\n%s\n", s.title)
+			printf(w, "\n%s\n", s.title)
 		}
 		printReasons(w, s.reasons)
 	}
 	if silent := notAsked(why); silent != "" {
-		fmt.Fprintf(w, "\n%s\n", silent)
+		printf(w, "\n%s\n", silent)
 	}
 }
 
@@ -189,6 +189,7 @@ func wrapped(first, rest, text string) string {
 	b.WriteString(first)
 	at, fresh := utf8.RuneCountInString(first), true
 	for _, word := range strings.Fields(text) {
+		word = escape(word)
 		n := utf8.RuneCountInString(word)
 		switch {
 		case fresh:

@@ -22,6 +22,7 @@ const (
 	Unknown Code = 4
 	Data    Code = 5
 	Disk    Code = 6
+	Output  Code = 7
 )
 
 // Meanings describes the exit codes, in order.
@@ -33,7 +34,8 @@ var Meanings = []string{
 	Unknown: "the outcome is unknown: no response arrived in time, and the change may have been made; check before you repeat it",
 	Data: "the data directory or the pin file was refused: it is damaged, in use, an old copy, " +
 		"or belongs to another node or cluster; nothing in it was changed",
-	Disk: "the disk failed, or was full at the start; the node stopped, and no acknowledged write is lost",
+	Disk:   "the disk failed, or was full at the start; the node stopped, and no acknowledged write is lost",
+	Output: "the output could not be written; a change that the command has made stays in effect",
 }
 
 // Error is an error with an exit code, and perhaps a hint about what to do next.
