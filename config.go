@@ -3,6 +3,7 @@ package muster
 import (
 	"cmp"
 	"context"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -159,6 +160,14 @@ type Config struct {
 	// Members may run different releases. So a question should begin with a type tag, and
 	// Answer should refuse unknown types, as [RequestMux] does.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
+
+	// PeerHTTP is called when a connection to the peer port begins with an HTTP/1 request. It may
+	// read the request, of at most 64 KiB, write one response and return true; the node then closes
+	// the connection. If it writes nothing and returns false, the node responds with status 400.
+	// PeerTLS applies to these connections, but JoinToken doesn't. PeerHTTP may be called before
+	// Start returns, and concurrently. It must not block, except to read and write. Default: all
+	// requests get status 400.
+	PeerHTTP func(request io.Reader, response io.Writer) bool
 
 	// Network connects members. Default: TCP. Package mustertest has an in-memory network that
 	// can be partitioned.

@@ -184,7 +184,7 @@ func (s *starting) nodeConfig() node.Config {
 		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second),
 		Network:      cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room,
-		Answer: cfg.Answer, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
+		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
 		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },
 		AnswerError:  func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },

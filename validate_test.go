@@ -107,7 +107,7 @@ func invalidFields(file string) []invalidValues {
 // alwaysValid lists the fields that have no invalid value.
 var alwaysValid = []string{
 	"Policy.DeadAfter", "Policy.RemoveAfter", "Policy.JoinExpiry", // negative means never
-	"DiskSpace", "Confidential", "Answer", "OnLogSync", "OnRoundTrip", "OnEvent",
+	"DiskSpace", "Confidential", "Answer", "PeerHTTP", "OnLogSync", "OnRoundTrip", "OnEvent",
 }
 
 func TestEveryFieldIsConsidered(t *testing.T) {

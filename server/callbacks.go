@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -20,11 +21,15 @@ type callbacks struct {
 	events      admin.Recorder
 	metrics     *metrics.Metrics
 	nodeMetrics *nodemetrics.Recorder
+	server      atomic.Pointer[Server] // nil until the server runs
 }
 
 // addTo wraps the callbacks in the configuration of a node.
 func (c *callbacks) addTo(cfg *muster.Config) {
 	c.nodeMetrics = nodemetrics.Attach(cfg)
+	if cfg.PeerHTTP == nil {
+		cfg.PeerHTTP = c.servePeerHTTP
+	}
 	onEvent, answer := cfg.OnEvent, cfg.Answer
 	cfg.OnEvent = func(e event.Event) {
 		c.events.Add(e)

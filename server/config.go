@@ -23,6 +23,7 @@ import (
 type Config struct {
 	// Node configures the member. The server sets ClientAdvertise and Confidential itself. Answer
 	// gets only the requests whose first byte is 0x80 or more; the other types are the server's.
+	// The default of PeerHTTP answers GET /members and GET /version, as etcd's peer port does.
 	Node muster.Config
 
 	// Listen is the address for clients, host:port. Several addresses are separated by

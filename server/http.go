@@ -39,6 +39,10 @@ type Versions struct {
 	Muster string `json:"muster"`
 }
 
+func versions() Versions {
+	return Versions{version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion}, muster.Version}
+}
+
 // newHTTP returns a server that isn't running yet.
 func (s *Server) newHTTP(h http.Handler) *http.Server {
 	protocols := &http.Protocols{}
@@ -130,8 +134,7 @@ func (s *Server) monitoringRoutes(metrics http.Handler) *http.ServeMux {
 func (s *Server) routes(metrics http.Handler) http.Handler {
 	mux := s.monitoringRoutes(metrics)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
-		etcd := version.Versions{Server: EtcdVersion, Cluster: etcdClusterVersion, Storage: etcdClusterVersion}
-		admin.WriteJSON(w, http.StatusOK, Versions{etcd, muster.Version})
+		admin.WriteJSON(w, http.StatusOK, versions())
 	})
 	if s.cfg.HTTP.Profiles {
 		s.addProfiles(mux)

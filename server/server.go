@@ -148,6 +148,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 		}
 	}
 	s.serve(clients, monitoring)
+	cb.server.Store(s)
 	return s, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"slices"
@@ -54,6 +55,8 @@ type Config struct {
 	// Answer handles the requests that other members send with Ask. If it is nil, the
 	// requests are refused. See muster.Config.
 	Answer func(ctx context.Context, from cluster.NodeID, question []byte) ([]byte, error)
+
+	PeerHTTP func(request io.Reader, response io.Writer) bool // see muster.Config; may be nil
 
 	// RefusedError and AnswerError create the errors of these names, which package muster defines.
 	RefusedError func(code, reason string) error
@@ -126,6 +129,7 @@ func newNode(cfg Config) *Node {
 		Handler:        (*handler)(n),
 		Logger:         n.log,
 		RoundTrip:      n.roundTrip,
+		HTTP:           cfg.PeerHTTP,
 		OnTLSFailure:   n.tlsFailed,
 		OnLink:         n.linkChanged,
 		RedialInterval: replica.FailoverStep(n.electionTimeout()),

@@ -89,6 +89,9 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 	first := &firstBytes{r: c}
 	var peer wire.Hello
 	if err := wire.ReadJSON(first, wire.KindHello, &peer); err != nil {
+		if t.serveHTTP(c, first) {
+			return wire.Hello{}, io.EOF
+		}
 		first.answer(c)
 		return wire.Hello{}, first.explain(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net"
@@ -68,6 +69,9 @@ type Config struct {
 	// RoundTrip, if not nil, is called with the time that a peer took to answer a
 	// greeting. It must return at once.
 	RoundTrip func(to cluster.NodeID, took time.Duration)
+
+	// HTTP, if not nil, may answer an HTTP request. See muster.Config.PeerHTTP.
+	HTTP func(request io.Reader, response io.Writer) bool
 
 	// OnTLSFailure, if not nil, is called if a connection fails because of TLS.
 	OnTLSFailure func(TLSFailure)
