@@ -7,6 +7,8 @@ import (
 	"os"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
@@ -52,7 +54,7 @@ type RestoreOptions struct {
 // there as [statemachine.Machine.Checkpoint], and returns the index of that state, which is
 // at least 2.
 //
-// dir must be missing or empty. The directory is complete and durable when Restore returns. After
+// dir must have no files of a node. It is complete and durable when Restore returns. After
 // an error or a crash, no node starts with it, and Restore can be called again. Errors: ErrData,
 // ErrDisk, ErrConfig, and those of image.
 func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
@@ -63,6 +65,17 @@ func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint6
 	}
 	r, err := recovery.Restore(dir, checked, image)
 	return Restoration(r), classify(err)
+}
+
+// Retire moves the files of the stopped node in dir into a new subdirectory with the given name,
+// which is then that node's data directory. A new node can start in dir, or [Restore] can create
+// one there. Other files stay where they are. Retire reports whether dir had a node.
+//
+// The result is durable when Retire returns. After an error or a crash, call it again to finish
+// what it began; no node starts on a part of the files. Errors: ErrData if the node runs, ErrDisk.
+func Retire(dir, name string) (moved bool, err error) {
+	moved, err = datadir.Retire(fsys.OS, dir, name)
+	return moved, classify(err)
 }
 
 // check returns the options for a restore to dir with the default name filled in, or an ErrConfig.

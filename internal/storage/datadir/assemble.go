@@ -14,7 +14,7 @@ import (
 // not use the Dir afterwards. If Assemble is interrupted, no node starts on the
 // directory, and Assemble can be repeated. On return the directory is durable.
 //
-// path must be missing or empty, or left by an interrupted Assemble. Otherwise the error
+// path must have no files of a node, except those of an interrupted Assemble. Otherwise the error
 // is [ErrOccupied]. Other errors are [ErrInUse] and those of fill.
 func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	opt.FS, opt.Offline = cmp.Or(opt.FS, fsys.OS), false
@@ -96,17 +96,19 @@ func moveUp(fs fsys.FS, path string) error {
 // identity file and the lock file.
 var assembled = []string{stateFile, peersFile, logDir, snapshotDir, machineDir}
 
-// checkVacant returns ErrOccupied unless a directory counts as empty, or was left by an
-// interrupted Assemble.
+// checkVacant returns ErrOccupied if a directory has a file with a name that a node uses, unless
+// an interrupted Assemble has left that file.
 func checkVacant(fs fsys.FS, path string) error {
 	names, err := fs.List(path)
 	if err != nil {
 		return fmt.Errorf("list data directory: %w", err)
 	}
-	slices.Sort(names)
-	interrupted := slices.Contains(names, assemblyDir)
-	for _, name := range names {
-		if !ignored(name) && name != lockFile && name != assemblyDir && !(interrupted && slices.Contains(assembled, name)) {
+	var leftovers []string
+	if isStaging(fs, filepath.Join(path, assemblyDir)) {
+		leftovers = append([]string{assemblyDir}, assembled...)
+	}
+	for _, name := range slices.Concat([]string{identityFile, assemblyDir, retiringDir}, ownFiles) {
+		if slices.Contains(names, name) && !slices.Contains(leftovers, name) {
 			return fmt.Errorf("%w: %s holds %q; choose one that is empty or missing", ErrOccupied, path, name)
 		}
 	}

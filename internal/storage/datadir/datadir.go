@@ -124,7 +124,7 @@ func (d *Dir) load(opt Options) error {
 	case ours:
 		r, err = load(d.fs, d.path, opt.Name)
 	case opt.Offline:
-		err = fmt.Errorf("%s is %w: it is empty", d.path, ErrForeign)
+		err = fmt.Errorf("%s is %w: it has no files of a node", d.path, ErrForeign)
 	default:
 		r, err = newRecord(Identity{Name: opt.Name}), fsys.SyncAncestors(d.fs, d.path)
 	}

@@ -115,9 +115,10 @@ func TestRefusals(t *testing.T) {
 		want    error
 		says    []string
 	}{
-		{"foreign", func(fs *crashfs.FS) {
-			_ = fs.WriteFile(path+"/base.db", nil)
-		}, ErrForeign, []string{"base.db", path, "choose another directory"}},
+		{"etcd's data", func(fs *crashfs.FS) {
+			_ = fs.MkdirAll(path+"/member/snap", 0o700)
+			_ = fs.WriteFile(path+"/member/snap/db", nil)
+		}, ErrForeign, []string{"etcd's data", path, "choose another directory"}},
 		{"identity gone", func(fs *crashfs.FS) {
 			_ = fs.Remove(path + "/identity")
 		}, ErrDamaged, []string{path + "/identity", `"log"`, "the file is missing"}},
@@ -179,10 +180,9 @@ func TestPathIsAFile(t *testing.T) {
 	}
 }
 
-// TestBystanders: neither what a fresh file system has nor the files of a home
-// directory keep a node from starting, or a snapshot from being restored there.
+// TestBystanders: unrelated files don't keep a node from starting, or a snapshot from being restored there.
 func TestBystanders(t *testing.T) {
-	for _, name := range []string{"lost+found", ".profile", ".cache"} {
+	for _, name := range []string{"lost+found", ".profile", "config", "etcd.log", "member"} {
 		fs := crashfs.New()
 		if err := fs.MkdirAll(path+"/"+name, 0o700); err != nil {
 			t.Fatal(err)
@@ -195,6 +195,41 @@ func TestBystanders(t *testing.T) {
 		if _, err := fs.Stat(path + "/" + name); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+// Any one file of a node may be the rest of a partly deleted directory, or somebody else's file
+// that the node would overwrite.
+func TestNamesOfANodeAreRefusedInANewDirectory(t *testing.T) {
+	for _, name := range ownFiles {
+		fs := crashfs.New()
+		if err := errors.Join(fs.MkdirAll(path, 0o700), fs.WriteFile(path+"/"+name, nil), fs.WriteFile(path+"/config", nil)); err != nil {
+			t.Fatal(err)
+		}
+		before := fs.String()
+		if _, err := Open(path, Options{FS: fs}); !errors.Is(err, ErrDamaged) {
+			t.Errorf("Open beside %s: %v", name, err)
+		}
+		if err := Assemble(path, Options{FS: fs}, nil); !errors.Is(err, ErrOccupied) {
+			t.Errorf("Assemble beside %s: %v", name, err)
+		}
+		if moved, err := Retire(fs, path, "old"); moved || err != nil || fs.String() != before {
+			t.Errorf("beside %s: Retire returned %t, %v, and the directory is now\n%s", name, moved, err, fs)
+		}
+	}
+}
+
+func TestAssembleKeepsAForeignDirectoryWithItsStagingName(t *testing.T) {
+	fs := crashfs.New()
+	if err := errors.Join(fs.MkdirAll(path+"/assembling", 0o700), fs.WriteFile(path+"/assembling/notes", nil)); err != nil {
+		t.Fatal(err)
+	}
+	if err := Assemble(path, Options{FS: fs}, nil); !errors.Is(err, ErrOccupied) {
+		t.Errorf("Assemble: %v", err)
+	}
+	_ = open(t, fs, "a").Close()
+	if _, err := fs.Stat(path + "/assembling/notes"); err != nil {
+		t.Error(err)
 	}
 }
 

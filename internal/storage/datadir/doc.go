@@ -12,12 +12,14 @@
 //	damaged/    the parts that the last repair has replaced
 //	fetched/    a snapshot that is about to replace snapshot/
 //
+// Files with other names are left alone.
+//
 // # Invariants
 //
-//   - A new identity is created by Open only in an empty directory. If the identity is missing
-//     beside other files, or damaged, then Open returns an error.
+//   - A new identity is created by Open only if none of these files exists. If the identity is
+//     missing beside them, or damaged, then Open returns an error.
 //   - The identity is written first. So after a crash during the first Open, the directory
-//     still counts as empty.
+//     still counts as new.
 //   - Each Open increments the epoch and adds a random value, durably. So two runs of a
 //     node can be told apart, and a node from its restored backup.
 //   - Files are written under another name, synced and renamed, and then the directory is

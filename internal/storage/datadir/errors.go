@@ -9,7 +9,7 @@ var (
 	// ErrInUse is returned if another process, or another node in this process, has
 	// opened the directory.
 	ErrInUse = errors.New("data directory is in use")
-	// ErrForeign is returned if the directory has files but no identity.
+	// ErrForeign is returned if the directory has etcd's data, or has no node although one is expected.
 	ErrForeign = errors.New("not a muster data directory")
 	// ErrOtherNode is returned if the directory belongs to a node with another name.
 	ErrOtherNode = errors.New("data directory of another node")
@@ -20,9 +20,9 @@ var (
 	ErrFailed = errors.New("the data directory failed; fix the disk, then restart the node")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("the data directory is closed")
-	// ErrAssembling is returned if [Assemble] was interrupted in the directory.
+	// ErrAssembling is returned if [Assemble] or [Retire] was interrupted in the directory.
 	ErrAssembling = errors.New("incomplete")
-	// ErrOccupied is returned by [Assemble] if the directory is not empty.
+	// ErrOccupied is returned by [Assemble] if the directory has files of a node.
 	ErrOccupied = errors.New("directory not empty")
 )
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -23,48 +22,61 @@ const (
 	repairsFile  = "repairs"    // see Dir.SaveRepairs
 	asideDir     = "damaged"    // see Dir.SetAside
 	stagingDir   = "fetched"    // see Dir.StagingPath
+	retiringDir  = "retiring"   // see Retire
 	tmpSuffix    = ".tmp"
 )
 
-// hasIdentity reports whether a directory has an identity file. If it has none, the
-// directory must be empty apart from ignored files and leftovers of an interrupted first
-// Open. Otherwise hasIdentity returns an error.
+// ownFiles lists the files and directories that a node creates only after its identity. Files with
+// other names are not muster's, and are left alone.
+var ownFiles = []string{
+	stateFile, peersFile, logDir, snapshotDir, machineDir, repairsFile, asideDir, stagingDir,
+	stateFile + tmpSuffix, peersFile + tmpSuffix, repairsFile + tmpSuffix,
+}
+
+// hasIdentity reports whether a directory has an identity file. If it has none, hasIdentity
+// returns an error unless a new node may start in the directory.
 func hasIdentity(fs fsys.FS, path string) (bool, error) {
 	names, err := fs.List(path)
-	if err != nil {
+	switch {
+	case err != nil:
 		return false, fmt.Errorf("list data directory: %w", err)
-	}
-	if slices.Contains(names, identityFile) {
+	case isStaging(fs, filepath.Join(path, retiringDir)):
+		return false, interrupted(path, "moved the node's files away")
+	case slices.Contains(names, identityFile):
 		return true, nil
+	case isStaging(fs, filepath.Join(path, assemblyDir)):
+		return false, interrupted(path, "created it")
 	}
-	if slices.Contains(names, assemblyDir) {
-		return false, fmt.Errorf("%s is %w: the command that created it was interrupted; repeat the command, or empty the directory",
-			path, ErrAssembling)
-	}
-	slices.Sort(names)
-	if slices.Contains(names, stateFile) { // other names, such as asideDir, must not hide this one
-		names = []string{stateFile}
-	}
-	for _, name := range names {
-		if ignored(name) {
-			continue
+	for _, name := range ownFiles {
+		if slices.Contains(names, name) {
+			return false, damaged(filepath.Join(path, identityFile),
+				fmt.Sprintf("the file is missing, although %q exists (if that is not muster's, rename it: muster needs the name)", name))
 		}
-		switch name {
-		case lockFile, identityFile + tmpSuffix:
-		case stateFile, peersFile, logDir, snapshotDir, machineDir:
-			return false, damaged(filepath.Join(path, identityFile), fmt.Sprintf("the file is missing, although %q exists", name))
-		default:
-			return false, fmt.Errorf("%s is %w: it holds %q and no identity; choose another directory, which may be empty or missing",
-				path, ErrForeign, name)
-		}
+	}
+	// A new node would serve an empty store in place of etcd's data.
+	if _, err := fs.Stat(filepath.Join(path, "member", "snap", "db")); err == nil {
+		return false, fmt.Errorf("%s is %w: it holds etcd's data; import it with `muster restore`, or choose another directory",
+			path, ErrForeign)
 	}
 	return false, nil
 }
 
-// ignored reports whether a file may be present in a directory that must be empty:
-// lost+found of a new file system, or a dot file of a home directory. muster's own files
-// never start with a dot.
-func ignored(name string) bool { return name == "lost+found" || strings.HasPrefix(name, ".") }
+func interrupted(path, action string) error {
+	return fmt.Errorf("%s is %w: the command that %s was interrupted; repeat the command, or empty the directory",
+		path, ErrAssembling, action)
+}
+
+// isStaging reports whether path is a directory that has only files of a node. A directory with
+// other files is not muster's, although it has the name of a staging directory.
+func isStaging(fs fsys.FS, path string) bool {
+	if info, err := fs.Stat(path); err != nil || !info.IsDir() {
+		return false
+	}
+	names, _ := fs.List(path) // an unreadable directory counts as muster's, so that no node starts
+	return !slices.ContainsFunc(names, func(name string) bool {
+		return name != lockFile && name != identityFile && name != identityFile+tmpSuffix && !slices.Contains(ownFiles, name)
+	})
+}
 
 // makeDir creates the directory and its missing parents, but does not sync them.
 func makeDir(fs fsys.FS, path string) error {

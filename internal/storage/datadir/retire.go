@@ -1,0 +1,67 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// Retire durably moves the files of the node in path into the new subdirectory name, and reports
+// whether there was a node. If Retire is interrupted, no node starts on the directory, and Retire
+// can be repeated. The error is [ErrInUse] if the node runs.
+func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
+	_, err = fs.Stat(filepath.Join(path, identityFile))
+	switch {
+	case isStaging(fs, filepath.Join(path, retiringDir)):
+	case errors.Is(err, os.ErrNotExist):
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+	if path, err = resolve(fs, path); err != nil {
+		return false, err
+	}
+	lock, err := acquireLock(fs, path)
+	if err != nil {
+		return false, err
+	}
+	if err = retire(fs, path, name); err != nil {
+		err = fmt.Errorf("move the node's files to %s: %w", filepath.Join(path, name), err)
+	}
+	return err == nil, errors.Join(err, lock.Close())
+}
+
+// retire collects the files in a staging directory, which keeps nodes from starting until it is
+// renamed.
+func retire(fs fsys.FS, path, name string) error {
+	names, err := fs.List(path)
+	if err != nil {
+		return err
+	}
+	staging := filepath.Join(path, retiringDir)
+	if slices.Contains(names, name) || slices.Contains(names, retiringDir) && !isStaging(fs, staging) {
+		return fmt.Errorf("%w: %q or %q", os.ErrExist, name, retiringDir)
+	}
+	if err := errors.Join(fs.MkdirAll(staging, 0o700), fsys.SyncDir(fs, path)); err != nil {
+		return err
+	}
+	for _, file := range names {
+		if file != identityFile && !slices.Contains(ownFiles, file) {
+			continue
+		}
+		if err := fs.Rename(filepath.Join(path, file), filepath.Join(staging, file)); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(fsys.SyncDir(fs, staging), fsys.SyncDir(fs, path)); err != nil {
+		return err
+	}
+	if err := fs.Rename(staging, filepath.Join(path, name)); err != nil {
+		return err
+	}
+	return fsys.SyncDir(fs, path)
+}
