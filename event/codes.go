@@ -140,10 +140,11 @@ const (
 	CodePasswordsWaiting = "passwords_waiting"
 
 	// Migration.
-	CodeMigrating        = "migrating"
-	CodeMigrationAborted = "migration_aborted"
-	CodeMigrationDiffers = "migration_differs"
-	CodeMigratedAway     = "migrated_away"
+	CodeMigrating           = "migrating"
+	CodeMigrationAborted    = "migration_aborted"
+	CodeMigrationDiffers    = "migration_differs"
+	CodeMigrationKeyMissing = "migration_key_missing"
+	CodeMigratedAway        = "migrated_away"
 
 	// Refused connections.
 	CodePeerRefuses           = "peer_refuses"

@@ -6,13 +6,13 @@ import (
 )
 
 // confidential reports whether clients need credentials to read the store. A migration
-// copies etcd's keys before its users, so the credentials for etcd count too.
+// copies etcd's keys before its users, so the credentials for etcd count too. They count for
+// as long as they are stored, because every member can decrypt them.
 func (c *Config) confidential(store *kv.Store) bool {
 	if c.Auth.RootPassword != "" || store.Auth().Enabled() {
 		return true
 	}
-	r := store.Migration()
-	return r.ReadOnly() && (r.Source.User != "" || r.Source.Cert != "")
+	return store.Migration().Source.Authenticates()
 }
 
 // peerScheme returns the scheme of the members' peer URLs.

@@ -120,7 +120,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb := &callbacks{metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
-	nc.Features = append(cluster.Features{migration.Feature}, nc.Features...)
+	nc.Features = append(cluster.Features{migration.Feature, migration.EncryptionFeature}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cb.addTo(&nc)
@@ -171,7 +171,9 @@ func newServer(
 		done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
-	s.services = &service.Member{Store: store, Log: log, RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout()}
+	s.services = &service.Member{
+		Store: store, DataDir: cfg.Node.DataDir, Log: log, RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(),
+	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
 	s.node = instrumentedNode{node, cb.metrics, s.services}
 	s.services.Node = s.node

@@ -261,6 +261,7 @@ var followedElsewhere = map[string]string{
 	"server TestManyLoginsAllSucceed":                          "PasswordsWaiting",
 	"test/process TestJoinNeedsApproval":                       "NotApprovedSelf",
 	"test/process TestUpgradeKeepsJoiningOpen":                 "JoinOpen",
+	"test/process TestMigrationKeepsCredentialsSecret":         "MigrationKeyMissing",
 	"test/scenario TestMajorityWithDamagedSnapshots":           "DamageNeedsSnapshot",
 	"test/scenario TestDamagedLogIsKeptUntilAQuorumAgrees":     "DamageNeedsQuorum PeerDamaged",
 	"test/scenario TestOnlyMemberKeepsTheLastCopy":             "DataDamaged",

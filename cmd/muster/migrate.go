@@ -35,7 +35,7 @@ every change, at the same revision. It serves reads and refuses writes until you
 
 --cacert, --cert, --key, --user and --password apply to both clusters; the user needs the
 role root. If muster uses TLS, write https:// before --endpoint. The members store the
-credentials for etcd in their data directories. Repeat the command to replace them.`,
+credentials for etcd in encrypted form. Repeat the command to replace them.`,
 		Args: noArgs,
 	}
 	etcd := client.NewEtcd(cmd.Flags(), "from")

@@ -16,6 +16,9 @@ var (
 	MigrationDiffers = reason[func(difference, endpoints string) Reason](event.CodeMigrationDiffers,
 		"no member takes writes: the migration was given up because {difference}",
 		"keep the clients on etcd; stop all members, start them with empty data directories, and run `muster migrate --from {endpoints}`")
+	MigrationKeyMissing = reason[func(endpoints string) Reason](event.CodeMigrationKeyMissing,
+		"the migration can't connect to etcd: no member that responds has the key that decrypts the credentials for etcd",
+		"start the members that are down; or repeat `muster migrate --from {endpoints}` with the flags for etcd's user and certificates")
 	MigratedAway = reason[func() Reason](event.CodeMigratedAway,
 		"no member takes writes: a migration to another cluster has stopped them (alarm CORRUPT)",
 		"point the clients at the other cluster; to use this one instead, stop the other, whose later writes are "+

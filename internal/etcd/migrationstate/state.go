@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -107,7 +108,22 @@ type Credentials struct {
 	Insecure bool   `json:"insecure,omitempty"`
 	User     string `json:"user,omitempty"`
 	Password string `json:"password,omitempty"`
+
+	// In a [Record], these fields take the place of the others if those have secrets. They may be
+	// set only if the cluster requires the feature "migration-encrypted-credentials".
+
+	Encrypted string `json:"encrypted,omitempty"` // the other fields as JSON, in AES-GCM and base64
+	KeyID     string `json:"key_id,omitempty"`    // names the key, which the members keep outside the log
 }
+
+// HasSecrets reports whether c has a password or a private key as plain text. A file of
+// certificates may include a key.
+func (c Credentials) HasSecrets() bool {
+	return c.Password != "" || c.Key != "" || strings.Contains(c.CA+c.Cert, "PRIVATE KEY")
+}
+
+// Authenticates reports whether c may identify a user, whether or not it is encrypted.
+func (c Credentials) Authenticates() bool { return c.User != "" || c.Cert != "" || c.Encrypted != "" }
 
 // Switch holds the options for the end of a migration.
 type Switch struct {

@@ -23,12 +23,13 @@ import (
 // Types of the requests between members. Members may run different releases, so a value must never
 // change or be reused.
 const (
-	AdminRequest      = 'v' // status, disk usage and plan; see package admin
-	HashRequest       = 'h'
-	ComparisonRequest = 'H'
-	LeaseRequest      = 'L'
-	MigrationRequest  = 'm'
-	TraceRequest      = 't'
+	AdminRequest        = 'v' // status, disk usage and plan; see package admin
+	HashRequest         = 'h'
+	ComparisonRequest   = 'H'
+	LeaseRequest        = 'L'
+	MigrationRequest    = 'm'
+	MigrationKeyRequest = 'M'
+	TraceRequest        = 't'
 )
 
 // Service is one feature of the server. All fields are optional.
@@ -77,6 +78,7 @@ type Member struct {
 	Context         context.Context // ends when the node has stopped
 	Node            Node
 	Store           *kv.Store
+	DataDir         string
 	Log             *slog.Logger
 	RequestTimeout  time.Duration
 	ElectionTimeout time.Duration

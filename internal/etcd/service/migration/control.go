@@ -33,11 +33,13 @@ func refuseDiffering(r *migrationstate.Record) error {
 
 // Start begins to copy the etcd cluster described by source into this cluster, which must
 // be empty. If a migration is already running or was aborted, Start continues that
-// migration with the endpoints and credentials in source.
+// migration with the endpoints and credentials in source. After the switch, Start can only
+// replace credentials whose key is lost.
 func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) error {
 	if len(source.Endpoints) == 0 {
 		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)
 	}
+	source.Encrypted, source.KeyID = "", "" // or a caller could have stored credentials sent to other endpoints
 	r, err := m.latest(ctx)
 	if err != nil {
 		return err
@@ -45,7 +47,14 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	if r.Phase == migrationstate.Aborted && r.Difference() != "" {
 		return refuseDiffering(r)
 	}
-	if r.ReadOnly() {
+	next := migrationstate.Control{Phase: migrationstate.Following, Stopped: r.ReadOnly() && r.Stopped}
+	step := migrationstate.Step{Control: &next, Compared: new(int64)}
+	if r.Phase == migrationstate.Finished && r.Source.KeyID != "" {
+		if _, err := m.decryptSource(ctx, r); err != nil {
+			next, step.Compared = r.Control, nil
+		}
+	}
+	if r.ReadOnly() || next.Phase == migrationstate.Finished {
 		source.ID = r.Source.ID
 	} else if m.revision() > 1 || len(m.Store.Leases()) > 0 || m.Store.Auth().Revision() > 1 {
 		return refusedf("this cluster has or had keys, leases, users or roles; a migration needs a new cluster")
@@ -61,13 +70,16 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	if _, err := pb.NewAuthClient(remote.conn).RoleList(ctx, &pb.AuthRoleListRequest{}); errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		return refusedf("can't take a snapshot of etcd: %v", errNeedsRoot)
 	}
-	if !r.ReadOnly() { // last, because a required feature rules out earlier releases for good
-		if err := m.require(ctx); err != nil {
+	// These steps come last, because a required feature rules out earlier releases for good.
+	if next.Source, err = m.protect(ctx, r, remote.cluster); err != nil {
+		return err
+	}
+	if !r.ReadOnly() {
+		if err := m.require(ctx, Feature); err != nil {
 			return err
 		}
 	}
-	next := migrationstate.Control{Phase: migrationstate.Following, Source: remote.cluster, Stopped: r.ReadOnly() && r.Stopped}
-	return m.propose(ctx, r, migrationstate.Step{Control: &next, Compared: new(int64)})
+	return m.propose(ctx, r, step)
 }
 
 // Finish tells the leader to finish the migration. [Migrator.Status] shows the result.
@@ -83,15 +95,22 @@ func (m *Migrator) Finish(ctx context.Context, options migrationstate.Switch) er
 	case !r.Copied:
 		return refusedf("the cluster is still copying the snapshot of etcd; `muster migrate status` shows the progress")
 	}
-	if err := m.require(ctx); err != nil { // a leader of an earlier release would ignore the deadline
+	if err := m.require(ctx, Feature); err != nil { // a leader of an earlier release would ignore the deadline
 		return err
+	}
+	if _, err := m.decryptSource(ctx, r); err != nil {
+		return refusedf("%v", err)
 	}
 	options.Quiet, options.Timeout = cmp.Or(options.Quiet, DefaultQuiet), cmp.Or(options.Timeout, DefaultTimeout)
 	// If an earlier attempt has stopped the writes, they must stay stopped.
 	options.StopWrites = options.StopWrites || r.Stopped
 	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
 	next.Deadline = time.Now().Add(options.Timeout).UnixMilli()
-	return m.propose(ctx, r, migrationstate.Step{Control: &next})
+	err = m.propose(ctx, r, migrationstate.Step{Control: &next})
+	if now := m.Store.Migration(); errors.Is(err, muster.ErrRefused) && r.Source.HasSecrets() && now.Source.KeyID != "" {
+		return m.Finish(ctx, options) // the leader has just encrypted the credentials, after an upgrade
+	}
+	return err
 }
 
 // Abort stops copying from etcd. This cluster keeps the data copied so far, and stays
@@ -125,7 +144,7 @@ func (m *Migrator) NoteReturn(ctx context.Context, back Return) error {
 	if back.Revision < 1 || back.Revision > m.revision() {
 		return fmt.Errorf("%w: this cluster has no revision %d", muster.ErrConfig, back.Revision)
 	}
-	if err := m.require(ctx); err != nil {
+	if err := m.require(ctx, Feature); err != nil {
 		return err
 	}
 	next := migrationstate.Control{Phase: r.Phase, Source: r.Source, Returned: back.Revision}

@@ -14,6 +14,7 @@
 //   - compare.go compares the keys that change afterwards.
 //   - finish.go waits for the last write and opens the cluster for writes.
 //   - observe.go looks for writes that etcd takes after the switch.
+//   - credentials.go encrypts the credentials for etcd, and gets the key to every member.
 //
 // [Back] is the other direction. It runs in a client, because etcd must repeat each
 // write through its API: see repeat.go and txn.go for keys, and backleases.go and

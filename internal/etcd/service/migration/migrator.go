@@ -31,6 +31,9 @@ type Migrator struct {
 	leading  atomic.Uint64          // the Record.Seq to which progress and verified belong
 	verified atomic.Pointer[remote] // the open connection over which everything was compared, or nil
 	checking sync.Mutex             // held while a request for the status reads from etcd
+
+	keys       keyFile
+	missingKey atomic.Value // the ID of the key that no member had when last asked, or ""
 }
 
 const (
@@ -43,11 +46,12 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 	var upgrade sync.WaitGroup
 	defer upgrade.Wait()
 	upgrade.Go(func() {
-		// An earlier release starts migrations without the feature. Requiring it fails until
-		// all members are upgraded.
+		// Earlier releases start migrations without the feature, or with plain credentials. Both
+		// calls fail until all members are upgraded.
 		for wait.Sleep(ctx, time.Second) == nil {
-			if m.Store.Migration().ReadOnly() {
-				_ = m.require(ctx)
+			r := m.Store.Migration()
+			if r.ReadOnly() && m.require(ctx, Feature) == nil && r.Phase == migrationstate.Following && r.Source.HasSecrets() {
+				_ = m.encryptStored(ctx, r)
 			}
 		}
 	})
@@ -58,11 +62,11 @@ func (m *Migrator) lead(ctx context.Context, _ uint64) {
 	}
 }
 
-// require makes the cluster require [Feature], unless it already does.
-func (m *Migrator) require(ctx context.Context) error {
+// require makes the cluster require a feature, unless it already does.
+func (m *Migrator) require(ctx context.Context, f cluster.Feature) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return m.Node.Require(ctx, Feature)
+	return m.Node.Require(ctx, f)
 }
 
 // needsSource reports whether c.Phase requires the leader to connect to etcd: to copy
@@ -174,7 +178,7 @@ type session struct {
 // run connects to etcd and does the work of the migration's phase.
 func (s *session) run(ctx context.Context, attempt int) (err error) {
 	r := s.began
-	if s.source, err = connect(ctx, r.Source, attempt); err != nil {
+	if s.source, err = s.connectSource(ctx, r, attempt); err != nil {
 		return err
 	}
 	defer s.source.close()

@@ -3,6 +3,7 @@ package migration
 import (
 	"context"
 	"net/http"
+	"path/filepath"
 	"strings"
 
 	"github.com/musterhq/muster"
@@ -15,10 +16,11 @@ import (
 
 // Service returns the service that migrates data from etcd into the member's cluster.
 func Service(member *service.Member) service.Service {
-	m := &Migrator{Member: member}
+	m := &Migrator{Member: member, keys: keyFile{path: filepath.Join(member.DataDir, keyFileName)}}
 	return service.Service{
+		Run:      m.keepKey,
 		Lead:     m.lead,
-		Requests: map[byte]muster.RequestHandler{service.MigrationRequest: m.respond},
+		Requests: map[byte]muster.RequestHandler{service.MigrationRequest: m.respond, service.MigrationKeyRequest: m.respondKey},
 		Routes: map[string]admin.Func{
 			"GET /v1/migration":  func(ctx context.Context, _ *http.Request) (any, error) { return m.Status(ctx) },
 			"POST /v1/migration": change(m.Start, migrationstate.Cluster{}, "the migration has started"),
@@ -30,7 +32,7 @@ func Service(member *service.Member) service.Service {
 			"POST /v1/migration/back": change(m.NoteReturn, Return{}, "the move back to etcd is noted"),
 		},
 		Why: func() []event.Reason {
-			reasons := why(m.Store.Migration())
+			reasons := m.why(m.Store.Migration())
 			if m.Node.Glance().Leader == 0 {
 				diagnose.AfterElection(reasons)
 			}
@@ -79,19 +81,22 @@ func (c Client) post(ctx context.Context, path string, body any) error {
 	return err
 }
 
-// why returns a reason that explains why a migration from etcd makes the cluster
+// why returns the reasons for which a migration from etcd makes the cluster
 // refuse requests, or nil if no migration is unfinished.
-func why(r *migrationstate.Record) []event.Reason {
-	why := diagnose.Migrating
+func (m *Migrator) why(r *migrationstate.Record) []event.Reason {
+	why, endpoints := diagnose.Migrating, strings.Join(r.Source.Endpoints, ",")
 	switch {
 	case !r.ReadOnly():
 		return nil
 	case r.Difference() != "":
-		return []event.Reason{diagnose.MigrationDiffers(r.Difference(), strings.Join(r.Source.Endpoints, ","))}
+		return []event.Reason{diagnose.MigrationDiffers(r.Difference(), endpoints)}
 	case r.Phase == migrationstate.Aborted:
 		why = diagnose.MigrationAborted
 	case r.Incomplete():
 		why = diagnose.MigratingCopying
 	}
-	return []event.Reason{why(strings.Join(r.Source.Endpoints, ","))}
+	if m.lacksKey(r) {
+		return []event.Reason{diagnose.MigrationKeyMissing(endpoints), why(endpoints)}
+	}
+	return []event.Reason{why(endpoints)}
 }

@@ -124,7 +124,7 @@ func (m *Migrator) checkFinished(ctx context.Context, r *migrationstate.Record) 
 	etcd := m.verified.Load()
 	var err error
 	if p.Verified = etcd != nil && p.readAlarm(ctx, etcd) == nil; !p.Verified {
-		if etcd, err = connect(ctx, r.Source, 0); err != nil {
+		if etcd, err = m.connectSource(ctx, r, 0); err != nil {
 			return Progress{Problem: err.Error()}
 		}
 		defer etcd.close()
