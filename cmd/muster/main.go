@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
@@ -44,7 +45,7 @@ type app struct {
 func (a *app) run(args []string) exit.Code {
 	out := newCheckedOutput(unchecked(a.out))
 	defer out.cancel(nil)
-	a.out, args = out, etcdArgs(args)
+	a.out, args = out, client.WithSwitchValues(etcdArgs(args))
 	root := a.rootCommand()
 	parsed := false // flags and arguments are correct
 	root.PersistentPreRun = func(*cobra.Command, []string) { parsed = true }
@@ -102,7 +103,12 @@ find each other, form a cluster, and replace members that fail.
 		commands []*cobra.Command
 	}{
 		{"Run members:", []*cobra.Command{a.demoCommand(), serve, a.serveEtcdCommand()}},
-		{"Read and write keys:", []*cobra.Command{a.delCommand(), a.getCommand(), a.putCommand()}},
+		{"Read and write keys:", []*cobra.Command{
+			a.delCommand(), a.getCommand(), a.leaseCommand(), a.lockCommand(), a.putCommand(), a.txnCommand(), a.watchCommand(),
+		}},
+		{"Users and maintenance:", []*cobra.Command{
+			a.alarmCommand(), a.authCommand(), a.compactCommand(), a.roleCommand(), a.userCommand(),
+		}},
 		{"Inspect the cluster:", []*cobra.Command{
 			a.healthcheckCommand(), a.membersCommand(), a.planCommand(), a.statusCommand(), a.versionCommand(), a.whyCommand(),
 		}},

@@ -87,7 +87,7 @@ func TestWrongUsageExits2AndSaysHow(t *testing.T) {
 		{"frobnicate", `unknown command "frobnicate"`},
 		{"frobnicate", "Run `muster --help`"},
 		{"get", "usage is: muster get KEY"},
-		{"put k", "usage is: muster put KEY VALUE"},
+		{"put", "usage is: muster put KEY VALUE"},
 		{"get k --limit -1", "can't be negative"},
 		{"status --endpoint nowhere", `endpoint "nowhere" is not host:port`},
 		{"status --output yaml", "want table or json"},

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,11 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/cmd/muster/internal/client"
 )
 
 // output prints the result of a command in the format of the flag --output.
@@ -69,53 +64,6 @@ func (a *app) newProgress() func(format string, args ...any) {
 			printf(a.err, format+"\n", args...)
 		}
 	}
-}
-
-// session holds what a command needs to send requests to a member.
-type session struct {
-	*client.Client
-	*output
-}
-
-// clientCommand adds the flags for connecting to a member to cmd, and makes cmd call
-// run. The context of run ends after --timeout.
-func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s *session, args []string) error) *cobra.Command {
-	return a.commandWith(client.New(cmd.Flags()), cmd, run)
-}
-
-// needsServer wraps the function of a command that a program which embeds only the library can't serve, so
-// that its error says so.
-func needsServer(run func(context.Context, *session, []string) error) func(context.Context, *session, []string) error {
-	return func(ctx context.Context, s *session, args []string) error {
-		return s.ExplainLibrary(ctx, run(ctx, s, args))
-	}
-}
-
-// serverCommand is like clientCommand, for a command that needs etcd's API.
-func (a *app) serverCommand(cmd *cobra.Command, run func(ctx context.Context, s *session, args []string) error) *cobra.Command {
-	return a.clientCommand(cmd, needsServer(run))
-}
-
-// commandWith is like clientCommand, but takes a client whose flags are already registered.
-func (a *app) commandWith(c *client.Client, cmd *cobra.Command, run func(context.Context, *session, []string) error) *cobra.Command {
-	s := &session{c, a.newOutput(cmd.Flags())}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := s.Complete(cmd.Flags(), a.env, a.in, a.err); err != nil {
-			return err
-		}
-		ctx, cancel := s.Timeout(cmd.Context())
-		defer cancel()
-		return run(ctx, s, args)
-	}
-	return cmd
-}
-
-// printDone prints what a request has changed, or returns its error.
-func (s *session) printDone(done admin.Done, err error) error {
-	if err != nil {
-		return err
-	}
-	return s.print(done, func(w io.Writer) { printf(w, "%s\n", done.Done) })
 }
 
 // maxColumnWidth is the width of the widest cell to which the other cells of its column are padded.

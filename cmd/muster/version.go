@@ -95,5 +95,10 @@ func (a *app) versionCommand() *cobra.Command {
 			}
 		})
 	})
+	cmd.PreRun = func(*cobra.Command, []string) {
+		if !cmd.Flags().Changed("endpoint") {
+			a.env = nil // a variable may name a file that this user can't read, or ask for a password
+		}
+	}
 	return cmd
 }

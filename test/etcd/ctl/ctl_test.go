@@ -24,6 +24,9 @@ type subject struct {
 	ctl    string // the program
 	named  map[string]string
 	scheme string // of its URL; "" is plain text
+	// resultsOnly drops standard error, and turns all exit codes of a failure into 1.
+	resultsOnly bool
+	env         []string
 }
 
 // endlessTime is how long a command that never exits, such as watch, is left running.
@@ -90,7 +93,10 @@ func (s *subject) run(line string) (string, int) {
 	cmd.Stdin = strings.NewReader(strings.ReplaceAll(input, ";", "\n"))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	cmd.Env = withoutEtcd(os.Environ())
+	if s.resultsOnly {
+		cmd.Stderr = nil
+	}
+	cmd.Env = append(withoutEtcd(os.Environ()), s.env...)
 	if err := cmd.Start(); err != nil {
 		return err.Error(), -1
 	}
@@ -107,7 +113,11 @@ func (s *subject) run(line string) (string, int) {
 	if m := granted.FindStringSubmatch(out.String()); m != nil {
 		s.named["{lease}"] = m[1]
 	}
-	return s.normal(out.String()), cmd.ProcessState.ExitCode()
+	code := cmd.ProcessState.ExitCode()
+	if s.resultsOnly {
+		code = min(code, 1)
+	}
+	return s.normal(out.String()), code
 }
 
 var granted = regexp.MustCompile(`lease ([0-9a-f]{16}) granted`)

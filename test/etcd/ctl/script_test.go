@@ -42,6 +42,7 @@ var script = []string{
 	"put l held --lease={lease}",
 	"get l -w fields",
 	"lease list",
+	"lease list -w json",
 	"~lease timetolive {lease} --keys",
 	"lease keep-alive --once {lease}",
 	"lease revoke {lease}",

@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,13 +35,15 @@ const maxResponseBytes = 64 << 20
 type Client struct {
 	admin.Client // its Addr is the endpoint that was tried last
 
-	// Endpoints are the members' client addresses. They are tried in order. Once a
-	// request has reached a member, only that member's address is left.
+	// Endpoints are the members' client addresses. The first one that has a quorum is used.
+	// Once a request over HTTP has reached a member, only that member's address is left.
 	Endpoints []string
 	// ExplicitTLS restricts TLS to endpoints that begin with https://. If it is false, setting
 	// a certificate flag also enables TLS for endpoints without a scheme.
 	ExplicitTLS bool
 
+	given        []string // the initial value of Endpoints
+	etcdctl      etcdctlFlags
 	routePrefix  string // empty, or a path without a slash at its end
 	timeout      time.Duration
 	certificates certificates
@@ -52,12 +55,13 @@ func New(flags *pflag.FlagSet) *Client {
 	c := &Client{}
 	c.Do = c.do
 	flags.StringSliceVar(&c.Endpoints, "endpoint", []string{"127.0.0.1:2379"},
-		"client address of a member; of several, the first that can be reached is used (env MUSTER_ENDPOINT)")
+		"client address of a member; of several, the first that has a quorum is used (also --endpoints; env MUSTER_ENDPOINT)")
 	flags.StringVar(&c.routePrefix, "route-prefix", "", "path below which a program that embeds muster serves /v1/, such as /shards/7")
 	flags.StringVar(&c.User, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
 	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
-	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response")
+	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response (also --command-timeout)")
 	c.certificates.register(flags)
+	c.etcdctl.register(flags)
 	return c
 }
 
@@ -67,11 +71,15 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if err := config.LoadClient(flags, env); err != nil {
 		return exit.Usagef("%w", err)
 	}
-	var err error
-	secure := c.certificates.given() && !c.ExplicitTLS
-	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint or MUSTER_ENDPOINT", secure); err != nil {
+	err := c.etcdctl.load(flags, env)
+	if err != nil {
 		return err
 	}
+	secure := (c.certificates.given() || !c.etcdctl.insecureTransport) && !c.ExplicitTLS
+	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint, MUSTER_ENDPOINT or ETCDCTL_ENDPOINTS", secure); err != nil {
+		return err
+	}
+	c.given = slices.Clone(c.Endpoints)
 	if strings.ContainsAny(c.routePrefix, "?#:") {
 		return exit.Usagef("--route-prefix %q: want only a path, such as /shards/7", c.routePrefix)
 	}
@@ -79,6 +87,7 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if c.timeout <= 0 {
 		return exit.Usagef("--timeout %v: must be greater than zero", c.timeout)
 	}
+	c.timeout += max(c.etcdctl.dialTimeout, 0)
 	if c.tls, err = c.certificates.config(); err != nil {
 		return err
 	}
@@ -112,19 +121,39 @@ func (c *Client) Timeout(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
-// do sends a request to the first endpoint that can be reached.
-func (c *Client) do(req *http.Request) (resp *http.Response, err error) {
-	uri := c.routePrefix + req.URL.RequestURI()
-	err = c.firstReachable(func(endpoint string) (err error) {
-		c.Addr, req.Host = endpoint, ""
-		if req.URL, err = url.Parse(cluster.URL(endpoint) + uri); err != nil {
-			return exit.Usagef("endpoint %q: %v", endpoint, err)
+// do sends a request to the best endpoint. It turns to the others as long as the request has changed nothing.
+func (c *Client) do(req *http.Request) (*http.Response, error) {
+	for left := slices.Clone(c.Endpoints); ; {
+		endpoint, err := c.choose(req.Context(), left)
+		if err != nil {
+			return nil, withConnectHint(err)
 		}
-		// The request can be sent again, because a failure to connect leaves its body unread.
-		resp, err = c.request(endpoint, req) //nolint:bodyclose // the caller closes it
-		return err
-	})
-	return resp, err
+		resp, err := c.send(endpoint, req)
+		left = slices.DeleteFunc(left, func(e string) bool { return e == endpoint })
+		unsent := errors.As(err, new(*unreachableError))
+		if len(left) > 0 && req.Context().Err() == nil && (unsent || err != nil && req.Method == http.MethodGet) {
+			continue
+		}
+		if c.Addr = endpoint; !unsent {
+			c.Endpoints = []string{endpoint}
+		}
+		return resp, withConnectHint(err)
+	}
+}
+
+// send sends a copy of req to endpoint, below --route-prefix.
+func (c *Client) send(endpoint string, req *http.Request) (_ *http.Response, err error) {
+	out := req.Clone(req.Context())
+	out.Host = ""
+	if out.URL, err = url.Parse(cluster.URL(endpoint) + c.routePrefix + req.URL.RequestURI()); err != nil {
+		return nil, exit.Usagef("endpoint %q: %v", endpoint, err)
+	}
+	if req.GetBody != nil {
+		if out.Body, err = req.GetBody(); err != nil {
+			return nil, err
+		}
+	}
+	return c.request(endpoint, out)
 }
 
 // request sends a request, and explains why it has failed.
@@ -148,21 +177,6 @@ func (c *Client) request(endpoint string, req *http.Request) (*http.Response, er
 	return resp, nil
 }
 
-// firstReachable calls request with each endpoint until the request reaches a member.
-func (c *Client) firstReachable(request func(endpoint string) error) error {
-	var errs []error
-	for _, e := range c.Endpoints {
-		err := request(e)
-		if !errors.As(err, new(*unreachableError)) {
-			c.Endpoints = []string{e}
-			return err
-		}
-		errs = append(errs, err)
-	}
-	return exit.WithHint(errors.Join(errs...), "Check that the member is running and that this is its client address "+
-		"(--listen of `muster serve`).\nUse --endpoint HOST:PORT to name another member.")
-}
-
 // unreachableError reports that connecting to an endpoint failed, so the request was not
 // sent.
 type unreachableError struct {
@@ -180,6 +194,9 @@ func (e *unreachableError) Error() string {
 
 func (e *unreachableError) Unwrap() error { return e.err }
 
+// errNoResponse means that a read was sent, and the connection broke or the time ran out.
+var errNoResponse = errors.New("no response")
+
 // requestError converts the error of an HTTP request that got no response into an error for
 // the user. If a request other than GET may have reached the member, the error says that
 // the outcome is unknown.
@@ -194,7 +211,7 @@ func requestError(method, endpoint string, err error) error {
 		err = inURL.Err // without the URL
 	}
 	if method == http.MethodGet {
-		return fmt.Errorf("no response from %s: %w", endpoint, err)
+		return fmt.Errorf("%w from %s: %w", errNoResponse, endpoint, err)
 	}
 	return &exit.Error{
 		Err:  fmt.Errorf("no response from %s, so it is unknown whether the change was made: %w", endpoint, err),

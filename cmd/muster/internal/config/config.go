@@ -41,10 +41,18 @@ func LoadClient(flags *pflag.FlagSet, env map[string]string) error {
 	for _, name := range ClientFlags {
 		f, value := flags.Lookup(name), env[Variable(name)]
 		if value != "" && !f.Changed {
-			if err := f.Value.Set(oneLine(f, value)); err != nil {
-				return fmt.Errorf("%s=%q: %w", Variable(name), value, err)
+			if err := SetFromVariable(f, Variable(name), value); err != nil {
+				return err
 			}
 		}
+	}
+	return nil
+}
+
+// SetFromVariable sets a flag to the value of an environment variable, without marking it as changed.
+func SetFromVariable(f *pflag.Flag, variable, value string) error {
+	if err := f.Value.Set(oneLine(f, value)); err != nil {
+		return fmt.Errorf("%s=%q: %w", variable, value, err)
 	}
 	return nil
 }

@@ -1,0 +1,237 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+const (
+	// retryInterval is the first pause between two attempts. It grows to maxRetryInterval.
+	retryInterval    = 50 * time.Millisecond
+	maxRetryInterval = 400 * time.Millisecond
+	// maxSilence is the default time after which a member that doesn't respond to a ping counts as lost.
+	maxSilence = 2 * time.Second
+)
+
+// Conn sends requests of etcd's API to the cluster. It connects and logs in at the first request, and
+// turns to another member if its member fails. It repeats reads, and writes that were refused, but never
+// a write whose outcome is unknown. Its errors are ready to be shown, and carry their exit code.
+//
+// Pass it to the constructors of package etcdserverpb. A Conn serves one request at a time.
+type Conn struct {
+	// Warn is called with the reason while Watch or KeepAlive finds no member. It may be nil.
+	Warn func(error)
+
+	client    *Client
+	endpoints []string // one that has failed is moved to the end
+	silence   time.Duration
+	endpoint  string
+	member    *grpc.ClientConn // to endpoint, or nil
+}
+
+// Conn returns a new Conn. The caller closes it.
+func (c *Client) Conn() *Conn {
+	return &Conn{client: c, endpoints: slices.Clone(c.Endpoints), silence: maxSilence}
+}
+
+// Close closes the connection to the member. A later request connects again.
+func (c *Conn) Close() {
+	if c.member != nil {
+		_ = c.member.Close() // fails only if it is closed already
+		c.member = nil
+	}
+}
+
+// Invoke implements grpc.ClientConnInterface. The request ends after --timeout.
+func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	ctx, cancel := c.client.Timeout(requireLeader(ctx, req))
+	defer cancel()
+	write := !onlyReads(req)
+	return c.retry(ctx, write, func(ctx context.Context) error {
+		var sentTo peer.Peer
+		err := c.member.Invoke(ctx, method, req, reply, append(slices.Clip(opts), grpc.Peer(&sentTo))...)
+		if sentTo.Addr == nil && status.Code(err) == codes.Unavailable { // the connection broke while it was idle
+			return status.Error(codes.Unavailable, "muster: the connection to "+c.endpoint+" was lost")
+		}
+		return err
+	})
+}
+
+// NewStream implements grpc.ClientConnInterface, and returns an error. Only the caller knows how to
+// continue a stream on another member, so each kind of stream has its own method.
+func (c *Conn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// requireLeader returns a context with which a member without a leader refuses req, unless req needs none.
+// Otherwise the member would hold the request until the timeout, and the outcome of a write would be unknown.
+func requireLeader(ctx context.Context, req any) context.Context {
+	if r, ok := req.(*pb.RangeRequest); ok && r.GetSerializable() {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}
+
+// onlyReads reports whether the request req changes nothing.
+func onlyReads(req any) bool {
+	switch r := req.(type) {
+	case *pb.RangeRequest, *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest, *pb.AuthStatusRequest,
+		*pb.AuthUserGetRequest, *pb.AuthUserListRequest, *pb.AuthRoleGetRequest, *pb.AuthRoleListRequest:
+		return true
+	case *pb.AlarmRequest:
+		return r.GetAction() == pb.AlarmRequest_GET
+	case *pb.TxnRequest:
+		writes := func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil }
+		return !slices.ContainsFunc(r.GetSuccess(), writes) && !slices.ContainsFunc(r.GetFailure(), writes)
+	}
+	return false
+}
+
+// retry connects to a member and calls send, until send succeeds, fails for good, or ctx ends.
+func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context) error) error {
+	var last error // why the previous attempt has failed
+	for pause := retryInterval; ; pause = min(2*pause, maxRetryInterval) {
+		err := c.connect(ctx)
+		sent := err == nil
+		if sent && write {
+			err = send(ctx) // it is not given up early, because it can't be repeated
+		} else if sent {
+			err = c.whileAlive(ctx, send)
+		}
+		if err == nil {
+			return nil
+		}
+		s, isStatus := status.FromError(err)
+		if _, unconnected := errors.AsType[connectError](err); unconnected {
+			if last == nil || !ended(ctx) {
+				last = err
+			}
+			if !ended(ctx) && !mayConnectLater(err) {
+				return withConnectHint(err)
+			}
+		} else if !isStatus {
+			return err
+		} else if sent && write && !failed(s) {
+			c.leaveMember()
+			if ended(ctx) || errors.Is(err, rpctypes.ErrGRPCTimeout) {
+				return unknownOutcome(c.endError(ctx, nil))
+			}
+			return unknownOutcome(statusError{err})
+		} else if s.Code() == codes.Unavailable || needsLogin(err) && c.client.User != "" {
+			last = statusError{err}
+		} else if failed(s) || !ended(ctx) {
+			return ReadError(err)
+		}
+		c.leaveMember()
+		// A last attempt without the time for its response would make the outcome of a write unknown.
+		deadline, limited := ctx.Deadline()
+		if limited && time.Until(deadline) < pause+min(c.client.timeout/5, maxRetryInterval) || wait.Sleep(ctx, pause) != nil {
+			return c.endError(ctx, last)
+		}
+	}
+}
+
+// ended reports whether ctx has ended. The member may notice the deadline before ctx does.
+func ended(ctx context.Context) bool {
+	deadline, limited := ctx.Deadline()
+	return ctx.Err() != nil || limited && time.Until(deadline) <= 0
+}
+
+// endError returns the error of a request that was cancelled or has run out of time. last may be nil.
+func (c *Conn) endError(ctx context.Context, last error) error {
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.DeadlineExceeded) {
+		return cause
+	}
+	if errors.As(last, new(*unreachableError)) {
+		return withConnectHint(last)
+	}
+	return &timeoutError{c.client.timeout, last}
+}
+
+// connectError is an error that has occurred before there was a connection.
+type connectError struct{ error }
+
+func (e connectError) Unwrap() error { return e.error }
+
+// mayConnectLater reports whether err is typical of a member that is starting or stopping.
+func mayConnectLater(err error) bool {
+	return errors.Is(err, address.ErrRefused) || errors.Is(err, errOnlyHTTP) || errors.Is(err, errSilent) ||
+		errors.Is(err, errNoResponse)
+}
+
+// connect chooses a member, connects to it and logs in, unless there is a connection.
+func (c *Conn) connect(ctx context.Context) (err error) {
+	if c.member != nil {
+		return nil
+	}
+	limited := ctx
+	if len(c.endpoints) > 1 { // begin again in time, because a member that was down may be back
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(ctx, max(c.client.timeout/2, time.Second))
+		defer cancel()
+	}
+	if c.endpoint, err = c.client.choose(limited, c.endpoints); err != nil {
+		return connectError{err}
+	}
+	token := &token{c.client.etcdctl.token}
+	if c.member, err = c.client.connect(limited, c.endpoint, token); err != nil {
+		return connectError{err}
+	}
+	if c.client.User == "" {
+		return nil
+	}
+	var value string
+	err = c.whileAlive(ctx, func(ctx context.Context) (err error) {
+		value, err = c.client.authenticate(ctx, c.member)
+		return err
+	})
+	if token.value = value; err != nil {
+		c.Close()
+	}
+	return err
+}
+
+// leaveMember closes the connection, and lets the other endpoints come first.
+func (c *Conn) leaveMember() {
+	c.Close()
+	if i := slices.Index(c.endpoints, c.endpoint); i >= 0 {
+		c.endpoints = append(slices.Delete(c.endpoints, i, i+1), c.endpoint)
+	}
+}
+
+// whileAlive calls f, and cancels it if the member stops responding to pings. The keepalive of gRPC can't
+// do that: it waits for at least ten seconds, in which a lease may expire.
+func (c *Conn) whileAlive(ctx context.Context, f func(context.Context) error) error {
+	var pings sync.WaitGroup
+	defer pings.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	health, silence := healthpb.NewHealthClient(c.member), c.silence
+	pings.Go(func() {
+		for wait.Sleep(ctx, silence/4) == nil {
+			timer := time.AfterFunc(silence*3/4, func() { cancel(errSilent) })
+			_, _ = health.Check(ctx, &healthpb.HealthCheckRequest{}) // an error is a response too
+			timer.Stop()
+		}
+	})
+	err := f(ctx)
+	if status.Code(err) == codes.Canceled && errors.Is(context.Cause(ctx), errSilent) {
+		return status.Errorf(codes.Unavailable, "the member at %s does not respond", c.endpoint)
+	}
+	return err
+}

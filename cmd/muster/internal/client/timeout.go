@@ -1,0 +1,57 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/admin"
+)
+
+// maxExplainTime limits the time in which Explain asks the members.
+const maxExplainTime = 4 * time.Second
+
+// Explain returns what the cluster waits for, and the endpoint that has said so, if err reports a timeout or
+// the lack of a leader. It returns nil for other errors, and if no member responds.
+func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *admin.WhyAnswer) {
+	refused, _ := errors.AsType[*admin.Error](err)
+	waits := refused != nil && (refused.Code == admin.CodeNoLeader || refused.Code == admin.CodeUnknownOutcome)
+	if !waits && !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*unreachableError)) {
+		return "", nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxExplainTime)
+	defer cancel()
+	quick := *c
+	quick.timeout = time.Second
+	if endpoint, err = quick.choose(ctx, c.given); err != nil {
+		return "", nil
+	}
+	one := c.only(endpoint)
+	// A silent member must not double the time that the command takes.
+	first, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	own, err := admin.Get[admin.WhyAnswer](first, one, "/v1/why")
+	if err != nil {
+		return "", nil
+	}
+	if all, err := one.Why(ctx); err == nil {
+		return endpoint, &all
+	}
+	return endpoint, &own
+}
+
+// timeoutError is the error of a request that the cluster could not serve in time.
+type timeoutError struct {
+	after time.Duration
+	last  error // the last refusal, or nil
+}
+
+func (e *timeoutError) Error() string {
+	if e.last == nil {
+		return fmt.Sprintf("timed out after %v", e.after)
+	}
+	return fmt.Sprintf("%v (timed out after %v)", e.last, e.after)
+}
+
+func (e *timeoutError) Unwrap() error { return context.DeadlineExceeded }
