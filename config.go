@@ -124,7 +124,22 @@ type Config struct {
 	// must be at least MaxCommandBytes. Default 256 MiB.
 	MaxPendingBytes int64
 
-	// PeerTLS configures TLS between members. Either all members use it, or none.
+	// Token protects the cluster with certificates that it issues and renews itself. [NewToken]
+	// returns a token. Nodes that start with the same one encrypt and authenticate all their
+	// connections, and refuse nodes without it. [Node.Authority] manages tokens and certificates.
+	//
+	// A token must be valid when the node founds or joins the cluster. A member keeps running
+	// and restarting after its token has expired or was revoked, but Token must stay set.
+	//
+	// To protect a running cluster, restart one member at a time with the token. PeerTLS and
+	// JoinToken apply until all members have it, and are ignored from then on. There is no way back.
+	Token string
+	// CertificateTTL is how long the certificates are valid that a node with a Token issues for
+	// itself. They are renewed after a third of that time. At least 10 seconds; default 7 days.
+	CertificateTTL time.Duration
+
+	// PeerTLS configures TLS between members with certificates that the program or an operator
+	// supplies. Either all members use it, or none.
 	PeerTLS PeerTLS
 
 	// DiskSpace returns the free and the total space for DataDir in bytes. Node.Why warns if
@@ -134,7 +149,7 @@ type Config struct {
 	// JoinToken is a secret that all nodes of the cluster share. A node without it is refused,
 	// and can neither join nor take part in founding. The token must have at least 16 bytes and
 	// should be random. It is never sent or logged; nodes only prove that they have it. To
-	// protect the traffic itself, use PeerTLS.
+	// protect the traffic itself, use PeerTLS, or use Token instead of both.
 	//
 	// JoinToken may hold several tokens, one per line. The node authenticates with the first
 	// token and accepts any of them from peers, so that a token can be rotated one member at a
@@ -212,6 +227,7 @@ func (c Config) withDefaults() Config {
 	c.HeartbeatInterval = cmp.Or(c.HeartbeatInterval, 100*time.Millisecond)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 10*c.HeartbeatInterval)
 	c.SnapshotLogBytes = cmp.Or(c.SnapshotLogBytes, 64<<20)
+	c.CertificateTTL = cmp.Or(c.CertificateTTL, 7*24*time.Hour)
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, time.Minute)
 	// Every command that is not too large must fit in MaxPendingBytes. Otherwise its caller would
 	// get ErrOverloaded, and try again for ever.

@@ -66,6 +66,9 @@ func (n *Node) RequiredVersion() int { return n.node().RequiredVersion() }
 // features returns the features of the library and of the program, with its application version.
 func (c Config) features() cluster.Features {
 	all := slices.Concat(wire.LibraryFeatures, c.Features)
+	if c.Token != "" {
+		all = append(all, wire.FeatureToken)
+	}
 	if c.AppVersion > 0 {
 		all = append(all, cluster.AppVersion(c.AppVersion))
 	}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node"
 	"github.com/musterhq/muster/internal/repair"
 	"github.com/musterhq/muster/internal/storage/damage"
@@ -25,6 +26,7 @@ type running struct {
 	second  atomic.Pointer[node.Node] // set before first ends, or never
 	done    <-chan struct{}
 	journal *damage.Journal
+	keyring *trust.Keyring // nil without a token
 }
 
 // node returns the current runtime.
@@ -47,7 +49,7 @@ func (s *starting) startRepair(nc node.Config) *Node {
 		}
 	}
 	done := make(chan struct{})
-	n := &Node{run: &running{done: done, journal: nc.Journal}, addr: nc.Self.PeerAddr}
+	n := &Node{run: &running{done: done, journal: nc.Journal, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}
 	n.run.first = node.StartIdle(nc, func(ctx context.Context, report func(event.Reason)) error {
 		second, err := s.repairAndStart(ctx, nc, report)
 		if err != nil {
@@ -72,6 +74,7 @@ func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report fu
 	err := s.disk.FromPeers(ctx, repair.Peers{
 		Member:    nc.Config,
 		Network:   nc.Network,
+		Keyring:   nc.Keyring,
 		Listeners: nc.Listeners,
 		Discovery: nc.Discovery,
 		Report:    report,

@@ -80,7 +80,8 @@ type starting struct {
 	fs      fsys.FS
 	room    *diskio.Room
 	disk    *repair.Disk
-	closers []io.Closer // in the order in which they were opened
+	state   member.State // as the data directory had it before any repair
+	closers []io.Closer  // in the order in which they were opened
 
 	timeline *timeline.Timeline // nil unless the server traces requests
 }
@@ -115,6 +116,9 @@ func (s *starting) start() (*Node, error) {
 		}
 	}
 	nc := s.nodeConfig()
+	if nc.Keyring, err = s.openKeyring(); err != nil {
+		return nil, err
+	}
 	listen := addrs(cfg.PeerListen)
 	if nc.Listeners, err = s.listen(listen); err != nil {
 		return nil, err
@@ -132,7 +136,7 @@ func (s *starting) start() (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Node{run: &running{first: n, done: n.Done(), journal: nc.Journal}, addr: nc.Self.PeerAddr}, nil
+	return &Node{run: &running{first: n, done: n.Done(), journal: nc.Journal, keyring: nc.Keyring}, addr: nc.Self.PeerAddr}, nil
 }
 
 // accept returns an error if a node with this state must not start with the configuration.
@@ -143,6 +147,7 @@ func (s *starting) accept(state *member.State) error {
 	if (state.Stage == "" || state.Stage == wire.Blank) && state.Restored == nil && s.cfg.noStartMode() {
 		return configError([]error{errNoWay})
 	}
+	s.state = *state
 	return nil
 }
 

@@ -69,6 +69,7 @@ func (c Config) faults() []error {
 	}
 	c.checkFeatures(fault)
 	c.PeerTLS.faults(fault)
+	c.checkToken(fault)
 	for i, token := range c.tokens() {
 		if len(token) < minToken {
 			fault("Config.JoinToken: line %d has %d bytes; a token must have at least %d random bytes", i+1, len(token), minToken)

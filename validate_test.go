@@ -98,7 +98,9 @@ func invalidFields(file string) []invalidValues {
 		{"PeerTLS.CRLFile", nil, []any{file}},
 		{"PeerTLS.AllowedCNs", nil, []any{[]string{"a"}}},
 		{"PeerTLS.AllowedHostnames", files, []any{[]string{""}}},
-		{"JoinToken", nil, []any{"short", " \n"}},
+		{"JoinToken", nil, []any{"short", " \n", muster.NewToken(0)}},
+		{"Token", nil, []any{"short", " \n", muster.NewToken(0)[:50]}},
+		{"CertificateTTL", nil, []any{time.Second, -time.Hour}},
 		{"Network", nil, []any{(*nilNetwork)(nil)}},
 		{"Logger", nil, []any{&slog.Logger{}}},
 	}

@@ -170,6 +170,11 @@ type Membership struct {
 	Announced []Announced `json:"announced,omitempty"` // members announced but not joined yet; sorted by ID, no duplicates
 
 	Features Features `json:"features,omitempty"` // the features that the cluster requires, oldest first
+
+	// Keyring holds the authorities and the tokens of a cluster with a token, encrypted.
+	// KeyringVersion counts its changes.
+	Keyring        string `json:"keyring,omitempty"`
+	KeyringVersion uint64 `json:"keyring_version,omitempty"`
 }
 
 // Clone returns a copy that shares no memory with m.

@@ -158,6 +158,10 @@ const (
 	CodeTLSCertificateRefused = "tls_certificate_refused"
 	CodeTLSExpected           = "tls_expected"
 	CodeTLSFiles              = "tls_files"
+	CodeTLSToken              = "tls_token"
+	CodeTLSClock              = "tls_clock"
+	CodeTokenPending          = "token_pending"
+	CodeTokenUnknown          = "token_unknown"
 
 	// Snapshots and the disk.
 	CodeSnapshotSending     = "snapshot_sending"

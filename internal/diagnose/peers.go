@@ -101,6 +101,10 @@ func TLSFailure(code wire.RefusalCode, node, cause string) Reason {
 		return TLSUnknownAuthority(node, cause)
 	case wire.RefusedTLSExpected:
 		return TLSExpected(node, cause)
+	case wire.RefusedTLSToken:
+		return TLSToken(node, cause)
+	case wire.RefusedTLSClock:
+		return TLSClock(node, cause)
 	case wire.RefusedTLSFiles:
 		return TLSFiles(node, cause)
 	}

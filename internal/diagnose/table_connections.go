@@ -46,4 +46,17 @@ var (
 		"start all members with --peer-tls-cert, --peer-tls-key and --peer-tls-ca, or all with --peer-auto-tls, or all without")
 	TLSFiles = reason[func(node, cause string) Reason](event.CodeTLSFiles, noTLS,
 		"fix the files; they are read at the next attempt, and nothing needs to be restarted")
+	TLSToken = reason[func(node, cause string) Reason](event.CodeTLSToken, noTLS,
+		"start every node with --token-file and a valid token of the cluster; `muster token create` prints a new one")
+	TLSClock = reason[func(node, cause string) Reason](event.CodeTLSClock, noTLS,
+		"set the clocks of both machines right; the nodes then connect by themselves")
+	TokenPending = reason[func(cause string) Reason](event.CodeTokenPending,
+		"the cluster still accepts nodes without the token: {cause}",
+		"restart the other members, one at a time, with --token-file and the same token")
+	TokenUnknown = reason[func(id string) Reason](event.CodeTokenUnknown,
+		"this member's token {ID} is not a token of its cluster, so the member could not join again after losing its disk",
+		"start it with a token of the cluster; or, if the token is new, run `muster token add FILE` on this member")
+	TokenUnknownLocked = reason[func() Reason](event.CodeTokenUnknown,
+		"this member can't read the authority of its cluster: its token is no longer valid, and its file `keyring` is lost",
+		"start it with a valid token of the cluster; `muster token create` on another member prints one")
 )

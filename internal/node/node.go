@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/damage"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -44,6 +45,7 @@ type Config struct {
 	ScrubInterval time.Duration   // between two passes of the scrub; 0 or less: no scrub
 
 	Network   transport.Network
+	Keyring   *trust.Keyring       // nil without a token
 	Listeners []net.Listener       // owned
 	Discovery []discovery.Provider // each provider runs in its own goroutine until the node ends
 	Logger    *slog.Logger
@@ -95,6 +97,8 @@ type Node struct {
 	damage  damageState
 	idle    bool // see StartIdle
 
+	keyringWaits atomic.Pointer[event.Reason] // why the node can't use the cluster's authority yet, or nil
+
 	ctx    context.Context // ends when the node has to stop; its cause says why
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup        // all goroutines of the node except end
@@ -125,6 +129,7 @@ func newNode(cfg Config) *Node {
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.tr = transport.New(transport.Config{
 		Network:        cfg.Network,
+		Keyring:        cfg.Keyring,
 		Listeners:      cfg.Listeners,
 		Handler:        (*handler)(n),
 		Logger:         n.log,
@@ -165,6 +170,10 @@ func Start(cfg Config) (*Node, error) {
 		n.spawn(n.compareStates)
 	}
 	n.spawn(n.compareClocks)
+	if cfg.Keyring != nil {
+		n.spawn(n.followKeyring)
+		n.spawn(n.createAuthority)
+	}
 	n.spawn(n.watchDisk)
 	n.waitWhenFull()
 	n.watchDamage()

@@ -68,7 +68,12 @@ func (b *runtime) After(d time.Duration, done func()) {
 }
 
 // Changed implements member.Watcher.
-func (b *runtime) Changed(v *member.View) { b.live.publish(v) }
+func (b *runtime) Changed(v *member.View) {
+	if b.cfg.Keyring != nil && v.TokenOnly && !b.idle {
+		b.cfg.Keyring.SetExclusive()
+	}
+	b.live.publish(v)
+}
 
 // Progress implements member.Watcher.
 func (b *runtime) Progress(applied, committed uint64) {

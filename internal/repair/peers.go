@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
@@ -37,6 +38,7 @@ const (
 type Peers struct {
 	Member    member.Config // with the Identity of the Disk
 	Network   transport.Network
+	Keyring   *trust.Keyring // nil without a token
 	Listeners []net.Listener // at least one; closed by FromPeers
 	Discovery []discovery.Provider
 	Report    func(event.Reason) // called with what the repair waits for
@@ -68,9 +70,11 @@ func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r.memberView.Store(member.StoppedView(cfg.Member, d.state))
 	r.drawSuccessor()
 	r.learn(slices.Concat(d.peers, cfg.Member.Seeds)...)
-	r.asMember = transport.New(transport.Config{Network: cfg.Network, Handler: &handler{r, &r.memberView}})
+	r.asMember = transport.New(transport.Config{Network: cfg.Network, Keyring: cfg.Keyring, Handler: &handler{r, &r.memberView}})
 	defer r.asMember.Close()
-	r.asSuccessor = transport.New(transport.Config{Network: cfg.Network, Listeners: cfg.Listeners, Handler: &handler{r, &r.successorView}})
+	r.asSuccessor = transport.New(transport.Config{
+		Network: cfg.Network, Keyring: cfg.Keyring, Listeners: cfg.Listeners, Handler: &handler{r, &r.successorView},
+	})
 	defer r.asSuccessor.Close()
 	r.asSuccessor.Start()
 

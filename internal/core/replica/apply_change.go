@@ -76,6 +76,10 @@ func (r *Replica) applyChange(index uint64, c wire.Change) bool {
 	if c.Require != nil {
 		r.applyRequirement(index, c.Require.Feature)
 	}
+	if c.Keyring != nil {
+		r.applyRequirement(index, wire.FeatureToken)
+		m.Keyring, m.KeyringVersion = c.Keyring.Sealed, c.Keyring.Version
+	}
 	if len(c.Policy) > 0 {
 		m.Policy, _ = m.Policy.Edited(c.Policy) // check has made sure that it is valid
 		r.eventAt(index, event.PolicyChanged{Settings: c.Policy, Why: c.Why, Index: index})

@@ -16,6 +16,9 @@ func check(m *cluster.Membership, c wire.Change) (code, why string) {
 	if c.Require != nil {
 		return checkRequirement(m, c)
 	}
+	if c.Keyring != nil {
+		return checkKeyring(m, c)
+	}
 	if (len(c.Steps) == 0) == (len(c.Policy) == 0) {
 		return event.CodeInvalid, "a change has either steps or settings of the policy"
 	}

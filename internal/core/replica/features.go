@@ -12,13 +12,25 @@ import (
 // checkRequirement refuses to require a feature that a member has not recorded. Such a
 // member was added after the others were asked, and may be unable to apply the feature.
 func checkRequirement(m *cluster.Membership, c wire.Change) (code, why string) {
-	if len(c.Steps)+len(c.Policy) > 0 {
+	if len(c.Steps)+len(c.Policy) > 0 || c.Keyring != nil {
 		return event.CodeInvalid, "a change that requires a feature can't change anything else"
 	}
 	for _, mem := range m.Members {
 		if !slices.Contains(c.Require.RecordedBy, mem.ID) {
 			return wire.CodeNotRecorded, fmt.Sprintf("member %s has not recorded the feature %q", mem.Name, c.Require.Feature)
 		}
+	}
+	return "", ""
+}
+
+// checkKeyring refuses a keyring that was not derived from the current one. It would undo the
+// changes that were made meanwhile, such as a revocation.
+func checkKeyring(m *cluster.Membership, c wire.Change) (code, why string) {
+	switch {
+	case len(c.Steps)+len(c.Policy) > 0:
+		return event.CodeInvalid, "a change of the tokens or the authority can't change anything else"
+	case c.Keyring.Version != m.KeyringVersion+1:
+		return event.CodeInvalid, "the tokens or the authority were changed at the same time"
 	}
 	return "", ""
 }

@@ -86,6 +86,11 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 	if err := c.SetDeadline(time.Now().Add(t.cfg.HandshakeTimeout)); err != nil {
 		return wire.Hello{}, err
 	}
+	if t.cfg.Keyring != nil {
+		if err := t.acceptWithToken(c); err != nil {
+			return wire.Hello{}, err
+		}
+	}
 	first := &firstBytes{r: c}
 	var peer wire.Hello
 	if err := wire.ReadJSON(first, wire.KindHello, &peer); err != nil {
@@ -96,7 +101,10 @@ func (t *Transport) greetDialler(c *conn) (wire.Hello, error) {
 		return wire.Hello{}, first.explain(err)
 	}
 	own := t.cfg.Handler.Hello()
-	refusal := t.check(c, peer)
+	refusal := t.authenticate(c, &peer, peer.Purpose)
+	if refusal == nil {
+		refusal = t.check(c, peer)
+	}
 	if refusal != nil && refusal.From.NodeID == 0 {
 		refusal.From, refusal.Member = own.Self, own.ClusterID
 	}
@@ -115,8 +123,8 @@ func (t *Transport) check(c *conn, peer wire.Hello) *wire.Refusal {
 		return &wire.Refusal{Code: wire.RefusedBusy, Reason: fmt.Sprintf("more than %d connections are open already", t.cfg.MaxConns)}
 	}
 	switch peer.Purpose {
-	case wire.ForControl, wire.ForSnapshot, wire.ForFetch:
-	case wire.ForMessages, wire.ForQuestions:
+	case wire.ForControl:
+	case wire.ForMessages, wire.ForQuestions, wire.ForSnapshot, wire.ForFetch:
 		// SetPeers closes the connections of peers that are not in the set any more.
 		// It must find this one even if the set changes after Handler.Check.
 		t.mu.Lock()

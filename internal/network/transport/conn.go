@@ -12,11 +12,17 @@ import (
 // conn is an open connection of a [Transport].
 type conn struct {
 	net.Conn
+	stream  net.Conn // for reads and writes: Conn, or the TLS connection that acceptWithToken has put on top of it
 	t       *Transport
 	nth     int                     // how many accepted connections were open, including this one; 0: this node has dialled
-	from    cluster.NodeID          // the peer that opened it for messages or questions, or 0; guarded by t.mu
+	from    cluster.NodeID          // the peer that uses it for more than one request, or 0; guarded by t.mu
 	traffic atomic.Pointer[traffic] // nil: the other side is not a peer
 	writing sync.Mutex              // held by writeFrame
+
+	// For a node with a token; see Transport.CloseOutdated.
+	issuer   string      // guarded by t.mu
+	watched  bool        // guarded by t.mu
+	outdated atomic.Bool // the connection is about to be closed
 }
 
 // traffic counts the bytes that are exchanged with a peer on all connections,
@@ -25,7 +31,7 @@ type traffic struct{ sent, received atomic.Uint64 }
 
 // Read implements [net.Conn].
 func (c *conn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
+	n, err := c.stream.Read(b)
 	if m := c.traffic.Load(); m != nil {
 		m.received.Add(uint64(n))
 	}
@@ -34,7 +40,7 @@ func (c *conn) Read(b []byte) (int, error) {
 
 // Write implements [net.Conn].
 func (c *conn) Write(b []byte) (int, error) {
-	n, err := c.Conn.Write(b)
+	n, err := c.stream.Write(b)
 	if m := c.traffic.Load(); m != nil {
 		m.sent.Add(uint64(n))
 	}
@@ -72,7 +78,7 @@ func (t *Transport) track(raw net.Conn, inbound bool) (*conn, error) {
 		raw.Close()
 		return nil, ErrClosed
 	}
-	c := &conn{Conn: raw, t: t}
+	c := &conn{Conn: raw, stream: raw, t: t}
 	t.conns[c] = struct{}{}
 	if inbound {
 		t.inbound++

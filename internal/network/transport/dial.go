@@ -29,11 +29,32 @@ func (e *OwnRefusal) Unwrap() error { return e.Refusal }
 // and the peer's Hello. The last argument is the ID of the node expected at addr, or 0
 // for any node. The Hello is also valid if the error is an [OwnRefusal].
 func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpose, to cluster.NodeID) (*conn, wire.Hello, error) {
+	dial := t.cfg.Network.Dial
+	keyring := t.cfg.Keyring
+	if keyring != nil && (keyring.Exclusive() || ctx.Value(tokenOnly{}) != nil) {
+		dial, keyring = t.dialWithToken, nil
+	}
+	c, peer, err := t.connectWith(ctx, dial, addr, purpose, to)
+	if r, refused := errors.AsType[*wire.Refusal](err); refused && r.Code.TLS() && keyring != nil {
+		// The cluster moves to the token, and the peer may have finished the move.
+		if c2, peer2, err2 := t.connectWith(ctx, t.dialWithToken, addr, purpose, to); !errors.Is(err2, errNoToken) {
+			c, peer, err = c2, peer2, err2
+		}
+	}
+	if ctx.Value(tokenOnly{}) == nil {
+		t.reportTLS(addr, false, err)
+	}
+	return c, peer, err
+}
+
+// connectWith is one attempt of connect.
+func (t *Transport) connectWith(ctx context.Context, dial func(context.Context, string) (net.Conn, error),
+	addr string, purpose wire.Purpose, to cluster.NodeID,
+) (*conn, wire.Hello, error) {
 	short, cancel := context.WithTimeout(ctx, t.cfg.DialTimeout)
 	defer cancel()
-	raw, err := t.cfg.Network.Dial(short, addr)
+	raw, err := dial(short, addr)
 	if err != nil {
-		t.reportTLS(addr, false, err)
 		return nil, wire.Hello{}, t.explain(ctx, short, addr, err)
 	}
 	c, err := t.track(raw, false)
@@ -48,7 +69,6 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 	if err == nil {
 		return c, peer, nil
 	}
-	t.reportTLS(addr, false, err)
 	c.Close()
 	if errors.Is(short.Err(), context.DeadlineExceeded) && ctx.Err() == nil {
 		return nil, peer, fmt.Errorf("%s: connected, but no greeting within %s: it is overloaded, or not a muster node: %w",
@@ -76,6 +96,9 @@ func (t *Transport) greetAcceptor(c *conn, purpose wire.Purpose, to cluster.Node
 	took := time.Since(start)
 	if err != nil {
 		return wire.Hello{}, first.explain(err)
+	}
+	if r := t.authenticate(c, &peer, purpose); r != nil {
+		return wire.Hello{}, &OwnRefusal{r}
 	}
 	if to != 0 && peer.Self.NodeID != to {
 		return peer, &OwnRefusal{&wire.Refusal{
@@ -186,6 +209,9 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to cluster.NodeID) (net.Co
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot stream to %s: %w", to, err)
 	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c.from = to // SetPeers closes the connection if the peer is removed
 	return c, nil
 }
 

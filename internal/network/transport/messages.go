@@ -13,6 +13,8 @@ import (
 
 var errMoved = errors.New("the address changed")
 
+var errOutdated = errors.New("the token or authority of the connection is no longer valid")
+
 // sendMessages sends the queued messages on c until the connection breaks or the
 // address of the peer changes. It closes c and returns the reason.
 func (p *peer) sendMessages(c *conn, addr string, protocol int) error {
@@ -24,7 +26,13 @@ func (p *peer) sendMessages(c *conn, addr string, protocol int) error {
 		defer close(readEnded)
 		end(p.readKeepAlives(c))
 	}()
-	end(p.sendQueued(ctx, c, addr, protocol))
+	err := p.sendQueued(ctx, c, addr, protocol)
+	if half, ok := c.stream.(interface{ CloseWrite() error }); ok && errors.Is(err, errOutdated) && half.CloseWrite() == nil {
+		// The peer closes the connection when it has read all messages. So none is lost, and none
+		// is overtaken by those on the next connection.
+		<-readEnded
+	}
+	end(err)
 	c.Close()
 	<-readEnded
 	return context.Cause(ctx) // the first error
@@ -58,6 +66,9 @@ func (p *peer) sendQueued(ctx context.Context, c *conn, addr string, protocol in
 	defer keepAlive.Stop()
 	idle := true // nothing was sent since the last tick
 	for ctx.Err() == nil {
+		if c.outdated.Load() {
+			return errOutdated
+		}
 		sent, err := p.flushQueue(&out)
 		if err != nil {
 			return fmt.Errorf("send: %w", err)

@@ -101,7 +101,9 @@ type tlsConn struct {
 	*tls.Conn
 	raw     net.Conn
 	inbound bool
+	token   bool             // this node uses its token for the connection
 	own     *certs.Handshake // set by the handshake
+	issuer  string           // set by the handshake, with a token; see package trust
 	refused sync.Once        // refuse was called
 }
 
@@ -120,11 +122,19 @@ func (c *tlsConn) Close() error { return c.raw.Close() }
 
 // explain converts a certificate error to a refusal that states the cause.
 func (c *tlsConn) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	if c.token {
+		if refusal := c.explainToken(err); refusal != nil {
+			return refusal
+		}
+	}
 	var notTLS tls.RecordHeaderError
 	var invalid *tls.CertificateVerificationError
 	var op *net.OpError
 	switch {
-	case err == nil, errors.Is(err, io.EOF):
+	case errors.Is(err, io.EOF):
 	case errors.As(err, &notTLS) && isSharedPort(notTLS.RecordHeader[:]):
 		if c.inbound {
 			c.refuse([]byte(notSharedReply))

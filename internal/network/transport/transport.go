@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -65,6 +66,10 @@ type Config struct {
 	Listeners []net.Listener // closed by the transport; may be empty
 	Handler   Handler
 	Logger    *slog.Logger // nil: no logs
+
+	// Keyring, if not nil, secures all connections with the node's token. It replaces the TLS of a
+	// Network from [Secure] once it is exclusive.
+	Keyring *trust.Keyring
 
 	// RoundTrip, if not nil, is called with the time that a peer took to answer a
 	// greeting. It must return at once.
@@ -185,8 +190,8 @@ func (t *Transport) Start() {
 // transport keeps a connection to each of them. If an address changes, it connects to
 // the new one at once.
 //
-// The queued messages for a removed peer are dropped, and the connections that it has
-// opened for messages and questions are closed. When it dials again, Handler.Check can
+// The queued messages for a removed peer are dropped, and all its connections but those for
+// single requests are closed. When it dials again, Handler.Check can
 // tell it the reason.
 func (t *Transport) SetPeers(peers map[cluster.NodeID]string) {
 	var removed []*conn

@@ -208,9 +208,10 @@ type Change struct {
 	Forwarded bool   `json:"forwarded,omitempty"` // a member has forwarded it to the leader
 
 	// Policy holds the policy settings to change, keyed by setting name (see
-	// cluster.PolicyKeys). A change sets one of Steps, Policy and Require.
+	// cluster.PolicyKeys). A change sets one of Steps, Policy, Require and Keyring.
 	Policy     map[string]string `json:"policy,omitempty"`
 	Require    *Requirement      `json:"require,omitempty"`
+	Keyring    *KeyringUpdate    `json:"keyring,omitempty"`
 	Generation uint64            `json:"generation,omitempty"` // for OpReform: the new generation
 }
 

@@ -9,6 +9,10 @@ import (
 // FeatureJoinPolicy is the setting "join" of the roster policy.
 const FeatureJoinPolicy cluster.Feature = "muster/join-policy"
 
+// FeatureToken means that members connect only with a token or the cluster's own authority. A
+// node supports it if it has a token.
+const FeatureToken cluster.Feature = "muster/token"
+
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in ARCHITECTURE.md.
 var LibraryFeatures = cluster.Features{FeatureJoinPolicy}
@@ -38,6 +42,13 @@ type RequireReply struct{}
 type Requirement struct {
 	Feature    cluster.Feature  `json:"feature"`
 	RecordedBy []cluster.NodeID `json:"recorded_by"` // the members that have responded to Require
+}
+
+// KeyringUpdate is the content of a [Change] that replaces the cluster's authorities and tokens. It
+// also makes the cluster require [FeatureToken].
+type KeyringUpdate struct {
+	Version uint64 `json:"version"` // refused unless it is one more than the current version
+	Sealed  string `json:"sealed"`  // see package trust
 }
 
 // CodeNotRecorded is the code with which a [Requirement] is refused if a member is missing

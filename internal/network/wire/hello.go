@@ -82,6 +82,10 @@ type Hello struct {
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
+
+	// Issuer is the ID of the token or authority that has signed the sender's certificate, or ""
+	// on a connection without a token. It is not sent: the transport of the receiver sets it.
+	Issuer string `json:"-"`
 }
 
 // Run returns the identifier of the sender's current run, the time from its start
@@ -148,6 +152,8 @@ const (
 	RefusedTLSCertificate RefusalCode = "tls_certificate_refused" // for another reason
 	RefusedTLSExpected    RefusalCode = "tls_expected"            // only one side uses TLS
 	RefusedTLSFiles       RefusalCode = "tls_files"               // the files of this node can't be used
+	RefusedTLSToken       RefusalCode = "tls_token"               // the two sides have no valid token or authority in common
+	RefusedTLSClock       RefusalCode = "tls_clock"               // the clocks of two nodes with a token differ too much
 )
 
 // Temporary reports whether the refusal is expected to end soon by itself, because one side

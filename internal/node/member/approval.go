@@ -41,11 +41,16 @@ func (m *Member) joinSetting(all *cluster.Membership) cluster.JoinPolicy {
 // confidential calls Config.Confidential, if it is set.
 func (m *Member) confidential() bool { return m.cfg.Confidential != nil && m.cfg.Confidential() }
 
+// peersTrusted reports whether every node that can connect has shown a token or a certificate.
+func (m *Member) peersTrusted() bool {
+	return m.cfg.PeersTrusted || m.state.Features.Has(wire.FeatureToken)
+}
+
 // mayJoin reports whether the policy admits a node that the leader has reached at its
 // advertised address.
 func (m *Member) mayJoin(all *cluster.Membership, node wire.Identity) bool {
 	switch setting := m.joinSetting(all); {
-	case m.cfg.PeersTrusted, setting == cluster.JoinOpen:
+	case m.peersTrusted(), setting == cluster.JoinOpen:
 		return true
 	case setting == "" && !(m.state.ApprovalByDefault && m.confidential()):
 		return true
@@ -119,7 +124,7 @@ func (m *Member) whyApproval(all *cluster.Membership) (out []event.Reason) {
 // confidential under an earlier release. It returns false until this member knows a leader
 // and has applied its log, which may set the policy.
 func (m *Member) openSinceUpgrade(all *cluster.Membership) bool {
-	if m.state.ApprovalByDefault || m.cfg.PeersTrusted || m.joinSetting(all) != "" || !m.confidential() {
+	if m.state.ApprovalByDefault || m.peersTrusted() || m.joinSetting(all) != "" || !m.confidential() {
 		return false
 	}
 	leader, _ := m.rep.Leader()

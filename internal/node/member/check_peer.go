@@ -49,14 +49,15 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 
 func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, why string, index uint64) {
 	id, self := peer.Self.NodeID, v.cfg.Self
+	needsProof := len(v.cfg.Tokens) > 0 && peer.Issuer == "" // a certificate from a token replaces the join token
 	switch {
 	case peer.Agreed() == 0:
 		return wire.RefusedProtocol, fmt.Sprintf("it is release %s and speaks protocol %s, %s is release %s and speaks %s; "+
 			"they have no protocol version in common", cmp.Or(peer.Version, "unknown"), peer.Protocols(),
 			self.Name, cmp.Or(v.cfg.Version, "unknown"), wire.OwnProtocols()), 0
-	case len(v.cfg.Tokens) > 0 && len(peer.Token) == 0:
+	case needsProof && len(peer.Token) == 0:
 		return wire.RefusedToken, "it has no join token, but this cluster requires one", 0
-	case len(v.cfg.Tokens) > 0 && !peer.Proven(v.cfg.Tokens):
+	case needsProof && !peer.Proven(v.cfg.Tokens):
 		return wire.RefusedToken, "its join token is not valid for this cluster", 0
 	case peer.Self.Incarnation == self.Incarnation && len(v.cfg.Boots) > 0 && peer.Run() != v.run():
 		return wire.RefusedCopy, fmt.Sprintf("it runs on the disk of this node, or on a copy of it: "+

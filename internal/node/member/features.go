@@ -13,15 +13,19 @@ import (
 // ErrUnsupported means that the data directory requires a feature that this program lacks.
 var ErrUnsupported = errors.New("the cluster requires a feature that this program does not support")
 
-// versionError is an ErrUnsupported whose cause is the application version.
-type versionError struct{ required, supported int }
+// unsupported is an ErrUnsupported with a text of its own.
+type unsupported string
 
-func (e versionError) Error() string {
-	return fmt.Sprintf("the cluster requires application version %d, but this member's program has version %d; upgrade the program",
-		e.required, e.supported)
-}
+func (e unsupported) Error() string { return string(e) }
 
-func (versionError) Unwrap() error { return ErrUnsupported }
+func (unsupported) Unwrap() error { return ErrUnsupported }
+
+// isMember reports whether the node has founded or joined a cluster.
+func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored == nil }
+
+// TokenOnly reports whether a node with a token must refuse nodes without one. It is false only
+// for a member of a cluster that was founded without a token, until all members have one.
+func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
 // Format returns the format version of the state file. Releases that know nothing of
 // features would ignore State.Features, but they refuse version 2. They would also
@@ -37,9 +41,13 @@ func (s State) Format() int {
 // called before the state machine is opened.
 func (s *State) CheckFeatures(supported cluster.Features) error {
 	if required, own := s.Features.AppVersion(), supported.AppVersion(); own < required {
-		return versionError{required, own}
+		return unsupported(fmt.Sprintf("the cluster requires application version %d, but this member's program has version %d; "+
+			"upgrade the program", required, own))
 	}
 	if missing := s.Features.Without(supported); len(missing) > 0 {
+		if missing.Has(wire.FeatureToken) {
+			return unsupported("the cluster is protected by a token, and this member was started without one; set Config.Token")
+		}
 		return fmt.Errorf("%w: %q; start the release that the other members run", ErrUnsupported, missing[0])
 	}
 	return nil

@@ -28,7 +28,7 @@ type Config struct {
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
 	Features     cluster.Features // the features that this program supports
-	PeersTrusted bool             // every peer has shown a token or a certificate of the cluster's authority
+	PeersTrusted bool             // every peer has shown a join token or a certificate of the configured authority
 	Discovers    bool             // discovery may find addresses besides the seeds
 	Confidential func() bool      // see muster.Config; may be nil
 

@@ -2,6 +2,7 @@ package member
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/formation"
@@ -90,6 +91,10 @@ func (m *Member) load() error {
 // store saves the state. The member uses the new state only after it is durable, so that it never
 // tells a peer something that a crash could take back.
 func (m *Member) store(next State) error {
+	if m.cfg.Features.Has(wire.FeatureToken) && m.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
+		// The node has founded or joined its cluster with the token, and must never do without it.
+		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
+	}
 	if err := m.disk.State.SaveState(next); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ type View struct {
 	SnapshotTime  time.Duration      // how long the node has been taking a snapshot; 0 if it takes none
 	Election      cluster.Election   // set for members only
 	CutOff        bool               // see [replica.Replica.CutOff]
+	TokenOnly     bool               // see [State.TokenOnly]
 
 	cfg        *Config
 	pinned     cluster.ClusterID // see [formation.Formation.Pinned]
@@ -103,7 +104,7 @@ func (m *Member) newView() *View {
 	v.Status.Generation, v.reformedBy = m.generation(&v.Membership)
 	v.Status.Features, v.required = v.Membership.Features, m.state.Features
 	v.approvalByDefault = m.state.ApprovalByDefault
-	v.backup = m.state.Backup
+	v.backup, v.TokenOnly = m.state.Backup, m.state.TokenOnly()
 	if m.disk.Log != nil {
 		v.Status.LogBytes = m.disk.Log.Size()
 	}

@@ -182,6 +182,16 @@ func (d *Dir) LoadPeers(v any) (bool, error) { return d.loadDocument(peersFile, 
 // SaveState.
 func (d *Dir) SavePeers(v any) error { return d.saveDocument(peersFile, d.room, v) }
 
+// LoadKeyring is like LoadState, for the value that SaveKeyring stored.
+func (d *Dir) LoadKeyring(v any) (bool, error) { return d.loadDocument(keyringFile, v) }
+
+// SaveKeyring is like SaveState, but writes the file with the secrets of a cluster that has a token.
+func (d *Dir) SaveKeyring(v any) error { return d.saveDocument(keyringFile, d.room, v) }
+
+// ClearKeyring replaces the file of SaveKeyring by one without secrets. It doesn't wait for space on
+// a full disk.
+func (d *Dir) ClearKeyring() error { return d.saveDocument(keyringFile, nil, struct{}{}) }
+
 func (d *Dir) loadDocument(name string, v any) (bool, error) {
 	if err := d.failure(); err != nil {
 		return false, err
@@ -206,7 +216,11 @@ func (d *Dir) saveDocument(name string, room *diskio.Room, v any) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}
-	if err := replace(d.fs, room, d.path, name, b); err != nil {
+	fs := d.fs
+	if name == keyringFile {
+		fs = fsys.Private(fs)
+	}
+	if err := replace(fs, room, d.path, name, b); err != nil {
 		err = fmt.Errorf("%w: store %s: %w", ErrFailed, name, err)
 		d.mu.Lock()
 		defer d.mu.Unlock()

@@ -5,6 +5,7 @@
 //	identity    the identity of the node; written before everything below
 //	state       the state of the member, see [Dir.SaveState]
 //	peers       what the node knows about others, see [Dir.SavePeers]
+//	keyring     the secrets of a cluster with a token, see [Dir.SaveKeyring]
 //	log/        package raftlog
 //	snapshot/   package snapshot
 //	machine/    the state machine

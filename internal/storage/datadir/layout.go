@@ -23,14 +23,15 @@ const (
 	asideDir     = "damaged"    // see Dir.SetAside
 	stagingDir   = "fetched"    // see Dir.StagingPath
 	retiringDir  = "retiring"   // see Retire
+	keyringFile  = "keyring"    // see Dir.SaveKeyring
 	tmpSuffix    = ".tmp"
 )
 
 // ownFiles lists the files and directories that a node creates only after its identity. Files with
 // other names are not muster's, and are left alone.
 var ownFiles = []string{
-	stateFile, peersFile, logDir, snapshotDir, machineDir, repairsFile, asideDir, stagingDir,
-	stateFile + tmpSuffix, peersFile + tmpSuffix, repairsFile + tmpSuffix,
+	stateFile, peersFile, logDir, snapshotDir, machineDir, repairsFile, asideDir, stagingDir, keyringFile,
+	stateFile + tmpSuffix, peersFile + tmpSuffix, repairsFile + tmpSuffix, keyringFile + tmpSuffix,
 }
 
 // hasIdentity reports whether a directory has an identity file. If it has none, hasIdentity

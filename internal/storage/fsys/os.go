@@ -23,6 +23,25 @@ func (osFS) Create(name string) (File, error) {
 	return open(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
 }
 
+// Private returns a file system whose Create makes files that only their owner can read. File
+// systems other than [OS] have no permissions, and are returned unchanged.
+func Private(fs FS) FS {
+	if fs == OS {
+		return privateFS{}
+	}
+	return fs
+}
+
+type privateFS struct{ osFS }
+
+func (privateFS) Create(name string) (File, error) {
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return osFile{f}, nil
+}
+
 func (osFS) Open(name string) (File, error) { return open(name, os.O_RDONLY) }
 
 func (osFS) OpenReadWrite(name string) (File, error) { return open(name, os.O_RDWR|os.O_CREATE) }

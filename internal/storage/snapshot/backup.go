@@ -9,6 +9,8 @@ import (
 	"io"
 	"path/filepath"
 
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -28,7 +30,14 @@ var ErrBadBackup = errors.New("invalid backup")
 // WriteBackup writes the snapshot to w, and returns the number of bytes written. The snapshot must
 // be acquired. The error is that of w, or wraps [ErrDamaged] or [ErrStorage].
 func (s *Snapshot) WriteBackup(w io.Writer) (int64, error) {
-	m, err := s.manifest().portable().encode()
+	described := s.manifest().portable()
+	// A backup holds no secrets of its cluster, not even encrypted ones. The restored cluster
+	// creates its own, if it has a token.
+	members := described.Meta.Membership.Clone()
+	members.Keyring, members.KeyringVersion = "", 0
+	members.Features = members.Features.Without(cluster.Features{wire.FeatureToken})
+	described.Meta.Membership = members
+	m, err := described.encode()
 	if err != nil {
 		return 0, err
 	}

@@ -1,0 +1,119 @@
+package muster
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/pki"
+)
+
+// Authority manages the tokens and the certificates of a cluster that has a [Config.Token].
+// docs/security.md has the threat model.
+//
+// The methods that take a context work on any member, need a quorum, and may be repeated. Their
+// errors are those of [Node.ReadIndex], ErrUnknownOutcome, and ErrRefused as a *[RefusedError].
+// They are refused while a running cluster moves to the token. The other methods never block.
+type Authority struct {
+	node    *Node
+	keyring *trust.Keyring
+}
+
+// Authority returns the authority of the node's cluster, or nil if [Config.Token] is not set.
+func (n *Node) Authority() *Authority {
+	if n.run.keyring == nil {
+		return nil
+	}
+	return &Authority{n, n.run.keyring}
+}
+
+// Trust returns the authorities and the tokens that this node knows.
+func (a *Authority) Trust() pki.Trust { return a.keyring.Trust() }
+
+// Sync is like [Authority.Trust], but waits until the cluster has an authority, and returns all
+// changes that were committed before the call.
+func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
+	if err := a.node.node().SyncKeyring(ctx); err != nil {
+		return pki.Trust{}, err
+	}
+	return a.Trust(), nil
+}
+
+// AddToken makes a token of [NewToken] valid for this cluster. At most 64 tokens are valid at a
+// time. It returns ErrConfig if the token can't be parsed.
+func (a *Authority) AddToken(ctx context.Context, token string) error {
+	t, err := parseToken(token)
+	if err != nil {
+		return err
+	}
+	return a.node.node().EditKeyring(ctx, "the token "+t.ID()+" was added", func(r *trust.Record) (bool, error) {
+		return r.AddToken(t, time.Now())
+	})
+}
+
+// RevokeToken makes the token with the given ID invalid for good. Members that have joined with
+// it stay members.
+func (a *Authority) RevokeToken(ctx context.Context, id string) error {
+	id = strings.ToLower(strings.TrimSpace(id))
+	return a.node.node().EditKeyring(ctx, "the token "+id+" was revoked", func(r *trust.Record) (bool, error) {
+		return r.RevokeToken(id)
+	})
+}
+
+// Rotate is the first step of replacing the authority. A new authority signs from now on. The
+// previous one stays trusted, and clients that know only the previous one still accept the
+// cluster. Rotate has no effect while the cluster has two authorities.
+func (a *Authority) Rotate(ctx context.Context) error {
+	return a.node.node().EditKeyring(ctx, "a new authority was created", (*trust.Record).Rotate)
+}
+
+// Retire is the second step of replacing the authority: it drops the previous one. Call it when
+// all clients have the new authority and new certificates. Retire has no effect if the cluster has
+// one authority.
+//
+// A member that was down during both steps returns with a token. So if the cluster's first token
+// was revoked or can expire, Retire is refused while a member is down.
+func (a *Authority) Retire(ctx context.Context) error { return a.node.node().RetireAuthority(ctx) }
+
+// Issue returns a certificate for a client, followed by its chain, in PEM. The certificate has
+// the common name user, and is valid for ttl. It can't be used by a node, nor by a server.
+func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey, ttl time.Duration) (chain []byte, err error) {
+	refused := func(format string, args ...any) error {
+		return &RefusedError{Code: event.CodeInvalid, Reason: fmt.Sprintf(format, args...)}
+	}
+	switch {
+	case user == "" || len(user) > maxName || !utf8.ValidString(user):
+		return nil, refused("the name of a user must be UTF-8 of 1 to %d bytes", maxName)
+	case ttl <= 0:
+		return nil, refused("a certificate must be valid for a positive time, not for %s", ttl)
+	}
+	if err := a.node.node().SyncKeyring(ctx); err != nil {
+		return nil, err
+	}
+	if chain, err = a.keyring.IssueClient(user, key, ttl); err != nil {
+		return nil, refused("the certificate can't be issued: %v", err)
+	}
+	return chain, nil
+}
+
+// ServerCredentials returns the credentials for one connection to a port on which the program
+// serves clients. serverName is the name that the client has sent ([tls.ClientHelloInfo]). The
+// certificate is valid for hosts, which are names and IP addresses, and is renewed like a
+// member's. Roots verifies the certificates of [Authority.Issue].
+//
+// If the client uses [TokenTLS], the certificate and the roots come from its token instead.
+// Other clients get an untrusted certificate and no roots until the cluster has an authority.
+func (a *Authority) ServerCredentials(serverName string, hosts []string) (pki.Credentials, error) {
+	return a.keyring.ServerCredentials(serverName, hosts)
+}
+
+// Trusts reports whether root, the last certificate of a client's verified chain, is still
+// trusted. It returns false once that authority is retired, or that token is revoked or has
+// expired. A server calls it to end connections that are already open.
+func (a *Authority) Trusts(root *x509.Certificate) bool { return a.keyring.Trusts(root) }

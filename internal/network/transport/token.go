@@ -1,0 +1,259 @@
+package transport
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// This file has the TLS handshake of nodes that have a token; see package trust.
+//
+// The two sides agree on an issuer by ALPN (RFC 7301). The dialler offers a protocol name for each
+// of its issuers, and one for each reason for a refusal. The acceptor picks one name. Then both
+// verify each other's certificate as usual, with that issuer as the only authority. With TLS 1.3
+// the acceptor's certificate comes first, so the dialler sends nothing of itself to a stranger.
+//
+// While a running cluster moves to the token, its members also accept connections as they were
+// configured before, and try these first when they dial.
+const (
+	issuerProtocol  = "muster/issuer/"
+	refusalProtocol = "muster/refused/"
+)
+
+// tokenOnly is the key of the context value that [TokenOnly] sets.
+type tokenOnly struct{}
+
+// TokenOnly returns a context for calls that must use the token, even while the cluster moves to it.
+func TokenOnly(ctx context.Context) context.Context { return context.WithValue(ctx, tokenOnly{}, true) }
+
+// errNoToken is the reason for which a node with a token refuses one without.
+var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no token, and this node requires one")
+
+// tokenRequired is what a node without a token is told.
+var tokenRequired = &wire.Refusal{Code: wire.RefusedTLSToken, Reason: "it requires a token, and this node has none"}
+
+// withoutTLS returns the network below the TLS of Config.Network, and the port of that TLS or nil.
+func (t *Transport) withoutTLS() (Network, *certs.Port) {
+	if n, ok := t.cfg.Network.(secureNetwork); ok {
+		return n.Network, &n.port
+	}
+	return t.cfg.Network, nil
+}
+
+// issuerHandshake returns this node's credentials for the issuer with the given ID.
+func (t *Transport) issuerHandshake(id string) (*certs.Handshake, error) {
+	source := t.cfg.Keyring.NodeSource(id, t.cfg.Handler.Hello().Self.Incarnation)
+	return certs.Port{Source: source, Mutual: true}.Load(x509.ExtKeyUsageServerAuth)
+}
+
+// dialWithToken dials addr and returns after the handshake.
+func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, error) {
+	network, _ := t.withoutTLS()
+	raw, err := network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	keyring, c := t.cfg.Keyring, &tlsConn{raw: raw, token: true}
+	config := &tls.Config{
+		MinVersion:         tls.VersionTLS13,
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate
+		VerifyConnection: func(s tls.ConnectionState) error {
+			if verdict, refused := strings.CutPrefix(s.NegotiatedProtocol, refusalProtocol); refused {
+				return &wire.Refusal{Code: wire.RefusedTLSToken, Reason: t.explainVerdict("this node's token", trust.Verdict(verdict))}
+			}
+			id, ok := strings.CutPrefix(s.NegotiatedProtocol, issuerProtocol)
+			if !ok {
+				return errNoToken
+			}
+			if verdict := keyring.Verdict(id); verdict != trust.Valid {
+				return ownRefusal(wire.RefusedTLSToken, t.explainVerdict("the token "+id, verdict))
+			}
+			if c.own, err = t.issuerHandshake(id); err != nil {
+				return err
+			}
+			c.issuer = id
+			return c.own.ClientConfig(tls.VersionTLS13, "").VerifyConnection(s)
+		},
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.own.Certificate, nil },
+	}
+	for _, id := range keyring.Offer() {
+		config.NextProtos = append(config.NextProtos, issuerProtocol+id)
+	}
+	for _, verdict := range []trust.Verdict{trust.Unknown, trust.Expired, trust.Revoked} {
+		config.NextProtos = append(config.NextProtos, refusalProtocol+string(verdict))
+	}
+	c.Conn = tls.Client(raw, config)
+	if err := c.HandshakeContext(ctx); err != nil {
+		err = c.explain(err)
+		raw.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// explainVerdict returns why a token is refused. token names it.
+func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
+	switch v {
+	case trust.Expired:
+		return token + " has expired"
+	case trust.Revoked:
+		return token + " was revoked"
+	}
+	return "one of the two nodes has a token of another cluster; this node's token has the ID " + t.cfg.Keyring.Own().ID()
+}
+
+// acceptWithToken performs the handshake on an accepted connection, and sets c.stream.
+func (t *Transport) acceptWithToken(c *conn) error {
+	keyring, raw := t.cfg.Keyring, c.Conn
+	_, previous := t.withoutTLS()
+	if previous != nil {
+		raw = c.Conn.(*tlsConn).raw
+	}
+	if previous == nil && !keyring.Exclusive() {
+		head := make([]byte, 3)
+		if _, err := io.ReadFull(raw, head); err != nil {
+			return err
+		}
+		raw = replayConn{raw, io.MultiReader(bytes.NewReader(head), raw)}
+		// The third byte of a plain Hello is 0: it belongs to the length.
+		if isTLS := head[0] == 0x16 && head[1] == 3 && head[2] != 0; !isTLS {
+			c.stream = raw
+			return nil
+		}
+	}
+	s := &tlsConn{raw: raw, inbound: true, token: true}
+	var refusal error
+	configure := func(hello *tls.ClientHelloInfo) (config *tls.Config, err error) {
+		var offered []string
+		for _, name := range hello.SupportedProtos {
+			if id, ok := strings.CutPrefix(name, issuerProtocol); ok {
+				offered = append(offered, id)
+			}
+		}
+		id, verdict := keyring.Choose(offered)
+		var protocols []string
+		switch {
+		case verdict == trust.Valid:
+			s.own, err = t.issuerHandshake(id)
+			s.issuer, protocols = id, []string{issuerProtocol + id}
+		case len(offered) == 0 && previous != nil && !keyring.Exclusive():
+			s.token = false
+			s.own, err = load(*previous, x509.ExtKeyUsageServerAuth)
+		default:
+			refusal = errNoToken
+			if len(offered) > 0 {
+				refusal = ownRefusal(wire.RefusedTLSToken, t.explainVerdict("its token "+id, verdict))
+				protocols = []string{refusalProtocol + string(verdict)}
+			}
+			s.own, err = certs.Port{Source: keyring.RefusalSource()}.Load(x509.ExtKeyUsageServerAuth)
+		}
+		if err != nil {
+			return nil, err
+		}
+		config = s.own.ServerConfig(tls.VersionTLS13)
+		config.NextProtos = protocols
+		return config, nil
+	}
+	s.Conn = tls.Server(raw, &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: configure})
+	err := s.Handshake()
+	if refusal != nil {
+		if err == nil { // the dialler verifies no certificates, and now waits for a Hello
+			_ = wire.WriteOpening(s, wire.Hello{}, tokenRequired)
+			s.refuse(nil)
+		}
+		return refusal
+	}
+	c.stream = s
+	return s.explain(err)
+}
+
+// replayConn is a connection whose first bytes were read already.
+type replayConn struct {
+	net.Conn
+	r io.Reader
+}
+
+func (c replayConn) Read(p []byte) (int, error) { return c.r.Read(p) }
+
+// explainToken is [tlsConn.explain] for the errors that have another cause if this node uses a
+// token. It returns nil for other errors.
+func (c *tlsConn) explainToken(err error) error {
+	notTLS, plain := errors.AsType[tls.RecordHeaderError](err)
+	invalid, unverified := errors.AsType[*tls.CertificateVerificationError](err)
+	op, _ := errors.AsType[*net.OpError](err)
+	switch {
+	case plain && !isSharedPort(notTLS.RecordHeader[:]):
+		if c.inbound {
+			var opening bytes.Buffer
+			_ = wire.WriteOpening(&opening, wire.Hello{}, tokenRequired)
+			c.refuse(opening.Bytes())
+		}
+		return errNoToken
+	case unverified:
+		// Nodes renew their certificates in time, so only a clock can make one invalid.
+		if cause, ok := errors.AsType[x509.CertificateInvalidError](invalid.Err); ok && cause.Reason == x509.Expired {
+			c.refuse(nil)
+			issued := trust.IssuedAt(cause.Cert).UTC().Format(time.RFC3339)
+			return ownRefusal(wire.RefusedTLSClock, fmt.Sprintf("it renewed its certificate at %s by its own clock; "+
+				"by this node's clock the certificate is not valid", issued))
+		}
+	case op != nil && op.Op == "remote error" && op.Err.Error() == alertExpired.Error():
+		return &wire.Refusal{Code: wire.RefusedTLSClock, Reason: "by its clock, the certificate that this node has just renewed is not valid"}
+	}
+	return nil
+}
+
+// authenticate sets peer.Issuer. It returns a refusal if the peer's certificate was issued for
+// another identity than the one that its Hello states. So a removed member's certificate is
+// refused together with its identity.
+func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose) *wire.Refusal {
+	if t.cfg.Keyring == nil {
+		return nil
+	}
+	if s, ok := c.stream.(*tlsConn); ok && s.issuer != "" {
+		if !trust.Names(s.ConnectionState().PeerCertificates[0], peer.Self.Incarnation) {
+			return &wire.Refusal{Code: wire.RefusedIncarnation, Reason: "its certificate was issued for another node"}
+		}
+		peer.Issuer = s.issuer
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c.issuer, c.watched = peer.Issuer, purpose != wire.ForControl // a control connection carries one request
+	return nil
+}
+
+// outdatedGrace is how long a connection stays open after its issuer has become invalid. Its
+// dialler replaces it within that time, without losing a message.
+const outdatedGrace = 2 * time.Second
+
+// CloseOutdated ends the connections that the keyring would refuse now.
+func (t *Transport) CloseOutdated() {
+	keyring := t.cfg.Keyring
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	found := false
+	for c := range t.conns {
+		valid := c.issuer == "" && !keyring.Exclusive() || keyring.Verdict(c.issuer) == trust.Valid
+		if c.watched && !valid && !c.outdated.Swap(true) {
+			time.AfterFunc(outdatedGrace, func() { c.Close() })
+			found = true
+		}
+	}
+	if found {
+		for _, p := range t.peers {
+			wait.Notify(p.connectNow)
+		}
+	}
+}

@@ -1,0 +1,151 @@
+package trust
+
+import (
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/pki"
+)
+
+// This file has the certificates of clients and of the client port.
+
+// tokenDomain follows the ID of a token in the server name that an administrator's client sends.
+const tokenDomain = ".token.muster.invalid"
+
+// ServerCredentials returns the credentials for one connection to the client port; see
+// muster.Authority.ServerCredentials.
+func (k *Keyring) ServerCredentials(serverName string, hosts []string) (pki.Credentials, error) {
+	c := k.current.Load()
+	if id, ok := strings.CutSuffix(serverName, tokenDomain); ok {
+		return k.tokenCredentials(c, id)
+	}
+	out := pki.Credentials{Roots: x509.NewCertPool()}
+	var err error
+	if len(c.authorities()) == 0 {
+		out.Certificate, err = k.unsigned(c, "this node is not in a cluster with an authority yet")
+		return out, err
+	}
+	for _, i := range c.authorities() {
+		out.Roots.AddCert(i.clients.cert)
+	}
+	newest := c.authorities()[0]
+	out.Certificate, err = k.certificate(c, newest.id, "port "+strings.Join(hosts, " "), func(now time.Time) (tls.Certificate, error) {
+		cert, err := newest.clients.issue(k.serverTemplate(hosts, now))
+		cert.Certificate = c.chain(cert.Certificate...)
+		return cert, err
+	})
+	return out, err
+}
+
+// tokenCredentials returns the credentials for an administrator who has the token with the given ID.
+func (k *Keyring) tokenCredentials(c *keys, id string) (pki.Credentials, error) {
+	i, v := c.issuer(id), k.clientVerdict(c, id)
+	if v == Valid && !i.token {
+		v = Unknown
+	}
+	if v != Valid {
+		cert, err := k.unsigned(c, string(v))
+		return pki.Credentials{Certificate: cert, Roots: x509.NewCertPool()}, err
+	}
+	cert, err := k.certificate(c, id, "administrators", func(now time.Time) (tls.Certificate, error) {
+		return i.clients.issue(k.serverTemplate([]string{id + tokenDomain}, now))
+	})
+	return pki.Credentials{Certificate: cert, Roots: i.clients.pool()}, err
+}
+
+// clientVerdict returns whether the client port accepts an issuer. It accepts the node's own
+// token even if the cluster doesn't know it. So an operator who has lost all credentials can
+// restart a member with a new token, and add that token to the cluster.
+func (k *Keyring) clientVerdict(c *keys, id string) Verdict { return k.verdict(c, id, true) }
+
+func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificate {
+	t := leafTemplate("muster", now.Add(-clientBackdating), now.Add(k.ttl), x509.ExtKeyUsageServerAuth)
+	for _, h := range hosts {
+		if ip := net.ParseIP(h); ip != nil {
+			t.IPAddresses = append(t.IPAddresses, ip)
+		} else {
+			t.DNSNames = append(t.DNSNames, h)
+		}
+	}
+	return t
+}
+
+// chain returns the certificates followed, during a rotation, by the one with which the previous
+// authority has signed the newest.
+func (c *keys) chain(certs ...[]byte) [][]byte {
+	if cross := c.record.Authorities[0].Cross; cross != nil {
+		return append(certs, cross)
+	}
+	return certs
+}
+
+// Trusts reports whether the client port accepts certificates that root has signed.
+func (k *Keyring) Trusts(root *x509.Certificate) bool {
+	c := k.current.Load()
+	return slices.ContainsFunc(c.issuers, func(i issuer) bool {
+		return i.clients.cert.Equal(root) && k.clientVerdict(c, i.id) == Valid
+	})
+}
+
+// IssueClient returns a certificate for a user, and its chain, in PEM. The keyring must have a
+// record.
+func (k *Keyring) IssueClient(user string, key crypto.PublicKey, ttl time.Duration) (chain []byte, err error) {
+	c, now := k.current.Load(), time.Now()
+	der, err := c.authorities()[0].clients.sign(leafTemplate(user, now.Add(-clientBackdating), now.Add(ttl), x509.ExtKeyUsageClientAuth), key)
+	if err != nil {
+		return nil, err
+	}
+	for _, der := range c.chain(der) {
+		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+	}
+	return chain, nil
+}
+
+// ClientConfig returns the TLS configuration of an administrator who has the token; see
+// muster.TokenTLS.
+func (t Token) ClientConfig() *tls.Config {
+	s, name := t.secret.signer(forAdministrators), t.ID()+tokenDomain
+	return &tls.Config{
+		MinVersion:         tls.VersionTLS12,
+		ServerName:         name,
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate, and can explain a refusal
+		VerifyConnection: func(state tls.ConnectionState) error {
+			leaf := state.PeerCertificates[0]
+			_, err := leaf.Verify(x509.VerifyOptions{Roots: s.pool(), DNSName: name})
+			if err != nil {
+				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: t.explain(leaf, err)}
+			}
+			return nil
+		},
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			now := time.Now()
+			cert, err := s.issue(leafTemplate("root", now.Add(-nodeBackdating), now.Add(nodeBackdating), x509.ExtKeyUsageClientAuth))
+			return &cert, err
+		},
+	}
+}
+
+// explain returns why a member has shown a certificate that the token has not signed. Nothing
+// proves that the reason is true; it is only shown to people.
+func (t Token) explain(leaf *x509.Certificate, err error) error {
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return fmt.Errorf("the clock of this machine or of the member is wrong: %w", err)
+	}
+	switch Verdict(leaf.Subject.CommonName) {
+	case Revoked:
+		return fmt.Errorf("the token %s was revoked", t.ID())
+	case Expired:
+		return fmt.Errorf("the token %s has expired", t.ID())
+	case Unknown:
+		return fmt.Errorf("the member doesn't know the token %s: it is a token of another cluster, or was never added to this one", t.ID())
+	}
+	return fmt.Errorf("the server doesn't use a token for this port: its certificate is that of %q", leaf.Subject)
+}

@@ -1,0 +1,73 @@
+package trust
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/pki"
+)
+
+// This file has the certificates that nodes show to each other.
+
+// Offer returns the IDs of the issuers with which the node can dial, in the order of preference.
+// Its own token is listed even if it is not valid, so that the other side can say why.
+func (k *Keyring) Offer() (ids []string) {
+	own := k.own.ID()
+	for _, i := range k.current.Load().issuers {
+		if i.id == own || k.Verdict(i.id) == Valid {
+			ids = append(ids, i.id)
+		}
+	}
+	return ids
+}
+
+// Choose returns the first valid issuer among those that a dialler offers. If none is valid, it
+// returns the first one that the node knows, with the reason.
+func (k *Keyring) Choose(offered []string) (id string, v Verdict) {
+	v = Unknown
+	for _, o := range offered {
+		switch next := k.Verdict(o); {
+		case next == Valid:
+			return o, Valid
+		case v == Unknown && next != Unknown:
+			id, v = o, next
+		}
+	}
+	return id, v
+}
+
+// NodeSource returns the source of credentials for connections on which both sides use the issuer
+// with the given ID. The certificate names the identity self.
+func (k *Keyring) NodeSource(id string, self cluster.Incarnation) pki.Source {
+	return func(x509.ExtKeyUsage) (pki.Credentials, error) {
+		c := k.current.Load()
+		i := c.issuer(id)
+		if i == nil {
+			return pki.Credentials{}, fmt.Errorf("the token or authority %s is no longer valid", id)
+		}
+		cert, err := k.certificate(c, id, "node "+self.String(), func(now time.Time) (tls.Certificate, error) {
+			return i.nodes.issue(leafTemplate(self.String(), now.Add(-nodeBackdating), now.Add(k.ttl),
+				x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth))
+		})
+		return pki.Credentials{Certificate: cert, Roots: i.nodes.pool()}, err
+	}
+}
+
+// RefusalSource returns the source of credentials for a connection that the node refuses.
+func (k *Keyring) RefusalSource() pki.Source {
+	return func(x509.ExtKeyUsage) (pki.Credentials, error) {
+		cert, err := k.unsigned(k.current.Load(), "this cluster requires a token")
+		return pki.Credentials{Certificate: cert}, err
+	}
+}
+
+// Names reports whether the verified certificate of a node was issued for the identity.
+func Names(cert *x509.Certificate, identity cluster.Incarnation) bool {
+	return cert.Subject.CommonName == identity.String()
+}
+
+// IssuedAt returns when the certificate of a node was issued, by that node's clock.
+func IssuedAt(cert *x509.Certificate) time.Time { return cert.NotBefore.Add(nodeBackdating) }

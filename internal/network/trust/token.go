@@ -1,0 +1,101 @@
+package trust
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base32"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// The text of a token is TokenPrefix and these bytes in base32:
+//
+//	expiry in Unix seconds, uint64 BE, 0 for never | 32 random bytes | 5 bytes of their SHA-256
+const (
+	TokenPrefix = "muster1-"
+
+	tokenBytes    = 8 + 32
+	checksumBytes = 5
+	tokenLength   = len(TokenPrefix) + (tokenBytes+checksumBytes)*8/5
+)
+
+var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+
+// Token is a parsed token. All its keys are derived from its expiry too, so its holder can't
+// extend it.
+type Token struct{ secret secret }
+
+// NewToken returns the text of a random token. With the zero time, it never expires.
+func NewToken(expires time.Time) string {
+	b := make([]byte, tokenBytes)
+	if !expires.IsZero() {
+		binary.BigEndian.PutUint64(b, uint64(max(expires.Unix(), 1)))
+	}
+	_, _ = rand.Read(b[8:]) // never fails
+	return TokenPrefix + tokenEncoding.EncodeToString(append(b, checksum(b)...))
+}
+
+func checksum(b []byte) []byte {
+	sum := sha256.Sum256(b)
+	return sum[:checksumBytes]
+}
+
+// ParseToken parses the text of a token. It ignores white space, a byte order mark and the case
+// of letters. Its errors never contain a part of the text.
+func ParseToken(text string) (Token, error) {
+	text = strings.Map(func(r rune) rune {
+		if unicode.IsSpace(r) || r == '\ufeff' {
+			return -1
+		}
+		return unicode.ToLower(r)
+	}, text)
+	encoded, hasPrefix := strings.CutPrefix(text, TokenPrefix)
+	length := len([]rune(text))
+	switch {
+	case text == "":
+		return Token{}, errors.New("the token is empty")
+	case strings.Count(text, TokenPrefix) > 1:
+		return Token{}, errors.New("there are several tokens; a node has one")
+	case length < tokenLength && (hasPrefix || strings.HasPrefix(TokenPrefix, text)):
+		return Token{}, fmt.Errorf("the token is cut short: it has %d of %d characters", length, tokenLength)
+	case !hasPrefix && length == tokenLength:
+		return Token{}, fmt.Errorf("the token is mistyped: it must begin with %q", TokenPrefix)
+	case !hasPrefix:
+		return Token{}, fmt.Errorf("this is not a token: a token begins with %q, and `muster token new` prints one", TokenPrefix)
+	case length > tokenLength:
+		return Token{}, fmt.Errorf("the token is too long: it has %d characters instead of %d", length, tokenLength)
+	}
+	b, err := tokenEncoding.DecodeString(encoded)
+	if err != nil || len(b) != tokenBytes+checksumBytes || !bytes.Equal(b[tokenBytes:], checksum(b[:tokenBytes])) {
+		return Token{}, errors.New("the token is mistyped: its checksum doesn't match")
+	}
+	return Token{b[:tokenBytes]}, nil
+}
+
+// ID returns the name of the token in lists and messages. It reveals nothing of the token.
+func (t Token) ID() string { return t.secret.id() }
+
+// Expires returns when the token expires, or the zero time if it doesn't.
+func (t Token) Expires() time.Time {
+	seconds := binary.BigEndian.Uint64(t.secret)
+	if seconds == 0 {
+		return time.Time{}
+	}
+	return time.Unix(int64(min(seconds, uint64(endOfTime.Unix()))), 0).UTC()
+}
+
+// CheckExpiry returns an error if the token has expired.
+func (t Token) CheckExpiry(now time.Time) error {
+	if !expired(t.Expires(), now) {
+		return nil
+	}
+	return fmt.Errorf("the token %s expired at %s (this machine's clock shows %s); `muster token create` prints a new one",
+		t.ID(), t.Expires().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+}
+
+func expired(expires, now time.Time) bool { return !expires.IsZero() && !now.Before(expires) }

@@ -1,0 +1,107 @@
+package muster
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/network/trust"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/pki"
+)
+
+// NewToken returns a random token for [Config.Token] that expires after ttl, or never if ttl
+// is 0. It can found a new cluster. To use it with an existing one, call [Authority.AddToken].
+//
+// Whoever has a valid token can join the cluster, and so read and change all its data.
+func NewToken(ttl time.Duration) string {
+	if ttl == 0 {
+		return trust.NewToken(time.Time{})
+	}
+	return trust.NewToken(time.Now().Add(ttl).Add(time.Second - 1)) // a token stores whole seconds
+}
+
+// ParseToken returns the ID and the expiry of a token. It ignores white space and a byte order
+// mark. An error is an ErrConfig that says whether the token is empty, cut short, too long,
+// mistyped or no token at all. It never contains the token.
+func ParseToken(token string) (pki.TokenInfo, error) {
+	t, err := parseToken(token)
+	if err != nil {
+		return pki.TokenInfo{}, err
+	}
+	return t.Info(), nil
+}
+
+func parseToken(token string) (trust.Token, error) {
+	t, err := trust.ParseToken(token)
+	if err != nil {
+		return t, configError([]error{err})
+	}
+	return t, nil
+}
+
+// TokenTLS returns the TLS configuration of a client that has a token of the cluster instead of
+// certificates. The client verifies the server by the token, and shows a certificate with the
+// common name "root". The server must use [Authority.ServerCredentials], and must receive the
+// configuration's ServerName unchanged. Errors: ErrConfig if the token is invalid or has expired.
+func TokenTLS(token string) (*tls.Config, error) {
+	t, err := parseToken(token)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.CheckExpiry(time.Now()); err != nil {
+		return nil, configError([]error{err})
+	}
+	return t.ClientConfig(), nil
+}
+
+// minCertificateTTL is the lowest value of Config.CertificateTTL.
+const minCertificateTTL = 10 * time.Second
+
+func (c Config) checkToken(fault func(string, ...any)) {
+	if _, err := trust.ParseToken(c.Token); err != nil && c.Token != "" {
+		fault("Config.Token: %w", err)
+	}
+	if c.CertificateTTL < minCertificateTTL {
+		fault("Config.CertificateTTL is %s, but must be at least %s", c.CertificateTTL, minCertificateTTL)
+	}
+	for line := range strings.Lines(c.JoinToken) {
+		if _, err := trust.ParseToken(line); err == nil {
+			fault("Config.JoinToken has a token that is meant for Config.Token; as a join token it would encrypt nothing")
+		}
+	}
+}
+
+// openKeyring returns the keyring of the node, or nil if it has no token.
+func (s *starting) openKeyring() (*trust.Keyring, error) {
+	if s.cfg.Token == "" {
+		return nil, nil
+	}
+	token, err := parseToken(s.cfg.Token)
+	if err != nil {
+		return nil, err
+	}
+	keyring := trust.NewKeyring(token, s.cfg.CertificateTTL)
+	var stored trust.Stored
+	found, err := s.disk.Dir.LoadKeyring(&stored)
+	if found && s.state.Stage == wire.InCluster && stored.Cluster == s.state.ClusterID {
+		err = keyring.Load(stored)
+	}
+	switch {
+	case errors.Is(err, datadir.ErrDamaged):
+		s.cfg.Logger.Warn("the keyring is damaged; the member gets it from the cluster again, with its token", "err", err)
+	case err != nil:
+		return nil, fmt.Errorf("read the keyring: %w", err)
+	}
+	if s.state.TokenOnly() || keyring.Version() > 0 {
+		keyring.SetExclusive()
+	}
+	// A member may find the authority in its own log. Any other node needs the token.
+	if err := token.CheckExpiry(time.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
+		return nil, configError([]error{fmt.Errorf("Config.Token: %w", err)})
+	}
+	return keyring, nil
+}
