@@ -139,6 +139,9 @@ const (
 	CodeResponsesWaiting = "responses_waiting"
 	CodePasswordsWaiting = "passwords_waiting"
 
+	// The audit log.
+	CodeAuditFailing = "audit_failing"
+
 	// Migration.
 	CodeMigrating           = "migrating"
 	CodeMigrationAborted    = "migration_aborted"

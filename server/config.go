@@ -75,6 +75,8 @@ type Config struct {
 	Metrics string
 	// Tracing configures OpenTelemetry traces. Default: no traces.
 	Tracing Tracing
+	// Audit configures the audit log. Default: none.
+	Audit Audit
 
 	// RequestTimeout bounds how long a request waits for a leader and a quorum.
 	// Default: 5 s plus two election timeouts, as in etcd.

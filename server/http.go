@@ -143,6 +143,7 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 		mux.HandleFunc("/v3/", s.serveGateway)
 	}
 	page := &console.Console{API: s.api, Conn: s.inProcess.Conn, Node: s.node, Store: s.store, NoKeys: s.cfg.HTTP.NoGateway}
+	page.OnRead = s.audit.ConsoleRead
 	page.Register(mux)
 	mux.HandleFunc("GET /console/api/cluster", s.serveClusterView)
 	mux.Handle("/v1/", s.rootOnly(s.admin))

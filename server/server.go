@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
@@ -64,6 +65,7 @@ type Server struct {
 	store     *kv.Store
 	callbacks *callbacks
 	tracer    *tracing.Tracer // nil: tracing is off
+	audit     *audit.Log      // nil: there is no audit log
 	budget    *budget.Budget
 	admin     *admin.Handler
 	ports     []net.Listener // for clients
@@ -97,6 +99,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	added, err := newCustom(cfg)
 	if err != nil {
+		return nil, err
+	}
+	if err := cfg.Audit.check(cfg.Node.DataDir); err != nil {
 		return nil, err
 	}
 	clients, monitoring, err := cfg.endpoints()
@@ -164,7 +169,7 @@ func newServer(
 	log := cmp.Or(cfg.Node.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{
 		port: port{
-			log: log, metrics: cb.metrics, inProcess: gateway.NewInProcess(),
+			log: log, metrics: cb.metrics,
 			local: bufconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
 		cfg: cfg, store: store, callbacks: cb, tracer: tracer,
@@ -177,6 +182,8 @@ func newServer(
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
 	s.node = instrumentedNode{node, cb.metrics, s.services}
 	s.services.Node = s.node
+	s.audit = s.newAudit()
+	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
 	s.admin = s.newAdmin(network)
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
@@ -190,7 +197,7 @@ func newServer(
 		CheckData: s.services.CheckData,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(),
-		Budget:     s.budget, Relay: s.relay, Exempt: added.hasMethod,
+		Budget:     s.budget, Relay: s.relay, Exempt: added.hasMethod, PasswordAccepted: audit.PasswordAccepted,
 	}
 	var space *quota.Quota
 	if cfg.Limits.QuotaBytes > 0 {
@@ -205,11 +212,11 @@ func newServer(
 	values := s.metrics.Handler(metrics.Source{
 		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,
 		GRPCBytes: &s.grpcBytes, Certificates: cfg.monitoredCertificates(),
-		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords,
+		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords, Audit: s.audit,
 		EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
 	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS
-	s.http = s.newHTTP(web)
+	s.http = s.newHTTP(s.audit.Handler(web, s.api.HTTPContext))
 	if tracer != nil {
 		s.http.Handler = tracing.ForwardHeaders(s.http.Handler)
 	}

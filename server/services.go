@@ -25,6 +25,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		alarm.Service(m),
 		migration.Service(m),
 		s.tracer.Service(),
+		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},
 		{Run: s.awaitReady},
 		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},

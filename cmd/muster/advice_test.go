@@ -258,6 +258,7 @@ var followedElsewhere = map[string]string{
 	"internal/core/membership TestAdviceEndsShortWaits": "Next Stopping AwaitVoters NoQuorum NoLeaderMembership " +
 		"ChangePending NoStandbyStop WouldLoseQuorumStop IsLeader",
 	"internal/testkit/sim TestRepairEndsVoterStuck":            "VoterStuck RepairStuck",
+	"server TestAuditLogRecovers":                              "AuditFailing",
 	"server TestManyLoginsAllSucceed":                          "PasswordsWaiting",
 	"test/process TestJoinNeedsApproval":                       "NotApprovedSelf",
 	"test/process TestUpgradeKeepsJoiningOpen":                 "JoinOpen",

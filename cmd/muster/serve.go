@@ -78,6 +78,7 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		return exit.Usagef("%w", err)
 	}
 	log = log.With("node", cfg.Node.Name)
+	ignoreAuditSignals(cfg.Audit)
 	if a.env["GOMEMLIMIT"] == "" {
 		debug.SetMemoryLimit(memory.CgroupLimit().GoLimit(cfg.CacheBytes, cfg.Limits.ResponseBytes))
 	}

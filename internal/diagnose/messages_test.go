@@ -29,6 +29,7 @@ var sections = map[string]string{
 	"table_restore.go":     "Restored nodes and different histories",
 	"table_alarms.go":      "Alarms",
 	"table_requests.go":    "Requests that wait",
+	"table_audit.go":       "The audit log",
 	"table_migration.go":   "Migration",
 	"table_connections.go": "Refused connections",
 	"table_disk.go":        "Snapshots and the disk",

@@ -58,6 +58,15 @@ type Console struct {
 	Node   Node
 	Store  Store
 	NoKeys bool // turns the key browser off
+
+	// OnRead is called after a request has read keys from Store, or failed to. Optional.
+	OnRead func(ctx context.Context, key, end []byte, err error)
+}
+
+// readRequest is a request that reads keys from the store.
+type readRequest interface {
+	// keys returns the keys as a request of the etcd API would name them.
+	keys() (key, end []byte)
 }
 
 // Register adds the console's routes to mux. Cross-origin requests must be refused
@@ -106,6 +115,10 @@ func handle[Req, Resp any](c *Console, f func(context.Context, Req) (Resp, error
 			}
 			return int64(len(b)), err
 		})
+		if read, ok := any(req).(readRequest); ok && c.OnRead != nil {
+			key, end := read.keys()
+			c.OnRead(ctx, key, end, err)
+		}
 		return encoded, held, err
 	}
 	return func(w http.ResponseWriter, r *http.Request) {

@@ -25,6 +25,8 @@ type keyRequest struct {
 	Revision int64  `json:"revision,string"` // 0: the current revision
 }
 
+func (r keyRequest) keys() (key, end []byte) { return r.Key, nil }
+
 // version is the state of a key after one change.
 type version struct {
 	Value    []byte `json:"value"`

@@ -23,6 +23,13 @@ type listRequest struct {
 	Flat   bool   `json:"flat"` // list all keys instead of grouping them into folders
 }
 
+func (r listRequest) keys() (key, end []byte) {
+	if end = keyrange.Prefix(r.Prefix).To; end == nil {
+		end = []byte{0}
+	}
+	return r.Prefix, end
+}
+
 type listResponse struct {
 	Entries []entry `json:"entries"`
 	Next    []byte  `json:"next"` // the first key of the next page; nil on the last page

@@ -54,6 +54,21 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	return kv.Caller{Name: name, Revision: auth.Revision()}, nil
 }
 
+// User returns the name of the user who sent the request of ctx, or "" if there is none. It does not
+// wait, so it returns "" for a token that this member does not know yet.
+func (s *Server) User(ctx context.Context) (name string) {
+	if !s.cfg.Store.Auth().Enabled() {
+		return ""
+	}
+	md, _ := metadata.FromIncomingContext(ctx)
+	if token := tokenOf(md); len(token) > 0 && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
+		name, _ = s.cfg.Auth.Tokens.user(strings.TrimPrefix(token[0], "Bearer "))
+		return name
+	}
+	c, _ := s.caller(ctx)
+	return c.Name
+}
+
 func tokenOf(md metadata.MD) []string {
 	if token := md.Get(rpctypes.TokenFieldNameGRPC); len(token) > 0 {
 		return token
@@ -145,6 +160,9 @@ func (s *Server) AdmitHTTP(r *http.Request) error {
 	if name, password, ok := r.BasicAuth(); ok {
 		if err := s.checkPassword(s.HTTPContext(r), auth, name, password); err != nil {
 			return err
+		}
+		if s.cfg.PasswordAccepted != nil {
+			s.cfg.PasswordAccepted(ctx, name)
 		}
 		return auth.MayAdminister(kv.Caller{Name: name, Revision: auth.Revision()})
 	}

@@ -29,18 +29,18 @@ const (
 	connWindow   = 16 << 20
 )
 
-// NewInProcess returns an open connection.
-func NewInProcess() *InProcess {
+// NewInProcess returns an open connection that has the given options besides its own.
+func NewInProcess(opts ...grpc.DialOption) *InProcess {
 	p := &InProcess{Listener: bufconn.Listen(bufferBytes)}
 	var err error
-	p.Conn, err = grpc.NewClient("passthrough:///in-process",
+	p.Conn, err = grpc.NewClient("passthrough:///in-process", append(opts,
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.Listener.DialContext(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(p.count),
 		grpc.WithStaticStreamWindowSize(streamWindow),
 		grpc.WithStaticConnWindowSize(connWindow),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
-	)
+	)...)
 	if err != nil {
 		panic(err) // the options contradict each other
 	}

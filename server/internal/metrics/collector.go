@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -29,6 +30,9 @@ type Source struct {
 
 	// WaitingForPasswords describes the requests that wait for a password to be hashed.
 	WaitingForPasswords func() budget.Waiting
+
+	// Audit is the audit log, or nil.
+	Audit *audit.Log
 
 	// Gauges reports the metrics of the server's services.
 	Gauges func(service.Gauge)
@@ -105,6 +109,13 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		"Connections that were closed because their clients did not read while other requests waited.", memory.Aborted)
 	gauge("muster_password_waiting_requests", "Requests that wait for a password to be hashed.",
 		float64(c.from.WaitingForPasswords().Requests))
+
+	if c.from.Audit != nil {
+		records := c.from.Audit.Stats()
+		counter("muster_audit_records_written_total", "Records that were written to the audit log.", records.Written)
+		counter("muster_audit_records_lost_total", "Records that could not be written to the audit log.", records.Lost)
+		gauge("muster_audit_pending_bytes", "Memory of the audit records that are not written yet.", float64(records.PendingBytes))
+	}
 
 	c.from.Gauges(gauge)
 	c.collectCertificates(gauge)

@@ -33,6 +33,7 @@ type Flags struct {
 	discover      []string
 	joinTokenFile string
 	gateway       bool
+	auditReads    bool
 	compaction    struct{ mode, retention string }
 }
 
@@ -43,7 +44,7 @@ var common = []string{
 	"peer-listen", "peer-advertise", "peer-tls-cert", "peer-tls-key", "peer-tls-ca", "peer-auto-tls",
 	"listen", "advertise", "listen-metrics",
 	"tls-cert", "tls-key", "tls-ca", "tls-client-auth", "auto-tls",
-	"auth-token",
+	"auth-token", "audit-log",
 	"quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention",
 	"heartbeat-interval", "election-timeout",
 	"enable-distributed-tracing",
@@ -214,6 +215,10 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 	set.DurationVar(&c.TokenTTL, "auth-token-ttl", 5*time.Minute, "how long a simple token stays valid if it is not used")
 	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10,
 		"cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
+	set.StringVar(&f.server.Audit.File, "audit-log", "",
+		"file to which a line of JSON is appended for each request: who did what, and the result; "+
+			"- is standard output (docs/audit.md; default: none)")
+	set.BoolVar(&f.auditReads, "audit-reads", true, "with --audit-log, record reads too; refused reads are always recorded")
 }
 
 // registerStore registers the flags for the key-value store. Those that etcd has too have
@@ -292,6 +297,7 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	n := &cfg.Node
 	n.Logger = log
 	cfg.HTTP.NoGateway = !f.gateway
+	cfg.Audit.NoReads = !f.auditReads
 	switch { // package server takes zero for the default
 	case cfg.Limits.TxnOps < 1:
 		return cfg, fmt.Errorf("--max-txn-ops %d: must be at least 1", cfg.Limits.TxnOps)

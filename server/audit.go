@@ -1,0 +1,46 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/musterhq/muster/server/internal/audit"
+)
+
+// Audit configures the audit log: one line of JSON for each request that this member gets, which says who
+// did what, and with which result. It holds keys and names, but no values, passwords or tokens. Requests
+// never wait for the log; records that can't be written are counted. See docs/audit.md.
+type Audit struct {
+	// File is the file to which records are appended, or "-" for standard output. A new file gets
+	// the mode 0600. Start returns an error if the file can't be opened. Default: no audit log.
+	//
+	// With "-", the program should ignore SIGPIPE. Otherwise it ends when nobody reads its output any more.
+	File string
+	// NoReads omits reads, unless the caller is refused. Watches and snapshots are still recorded.
+	NoReads bool
+}
+
+// check returns an error if the file can't be opened.
+func (a Audit) check(dataDir string) error {
+	dir, _ := filepath.Abs(filepath.Dir(a.File))
+	dataDir, _ = filepath.Abs(dataDir)
+	if _, err := os.Stat(a.File); dir == dataDir && errors.Is(err, fs.ErrNotExist) {
+		return nil // the node creates this directory, and checks that it can write there
+	}
+	if err := audit.Check(a.File); err != nil {
+		return invalid("--audit-log: %w", err)
+	}
+	return nil
+}
+
+// newAudit returns the running audit log, or nil if there is none.
+func (s *Server) newAudit() *audit.Log {
+	return audit.New(audit.Config{
+		File: s.cfg.Audit.File, NoReads: s.cfg.Audit.NoReads, Node: s.node.Status().Self.Name, Logger: s.log,
+		User:   func(ctx context.Context) string { return s.api.User(ctx) }, // s.api is set later
+		Exempt: s.custom.hasMethod,
+	})
+}

@@ -1,0 +1,134 @@
+package audit
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// Stdout is the file name that stands for standard output.
+const Stdout = "-"
+
+var newline = []byte{'\n'}
+
+// Check returns an error if records can't be appended to the named file. It creates a missing file.
+func Check(name string) error {
+	if name == "" || name == Stdout {
+		return nil
+	}
+	if info, err := os.Stat(name); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
+		return nil // its reader may start later, and would take a Close for the end
+	}
+	f, err := openForAppend(name)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// openForAppend does not wait for the reader of a named pipe.
+func openForAppend(name string) (*os.File, error) {
+	return os.OpenFile(name, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o600)
+}
+
+// file appends lines to the file that has a given name at the time of the write. So the file may be
+// renamed, removed or truncated without a signal to this process.
+type file struct {
+	name    string   // empty for standard output
+	f       *os.File // nil: not open
+	info    fs.FileInfo
+	midLine bool // the file ends with a part of a line
+}
+
+func newFile(name string) *file {
+	if name == Stdout {
+		return &file{f: os.Stdout}
+	}
+	if abs, err := filepath.Abs(name); err == nil {
+		name = abs
+	}
+	return &file{name: name}
+}
+
+// Write appends whole lines. If it fails within a line, it removes that part from the file. Where that
+// is not possible, the next write begins with a line break. Without lines, Write only opens the file.
+func (w *file) Write(lines []byte) (int, error) {
+	if err := w.open(); err != nil || len(lines) == 0 {
+		return 0, err
+	}
+	if w.midLine {
+		if _, err := w.f.Write(newline); err != nil {
+			return 0, err
+		}
+	}
+	n, err := w.f.Write(lines)
+	whole := bytes.LastIndexByte(lines[:n], '\n') + 1
+	w.midLine = whole < n && !w.removeLast(n-whole)
+	return whole, err
+}
+
+// open opens the file, unless the name still refers to the open one.
+func (w *file) open() error {
+	if w.name == "" {
+		return nil
+	}
+	if now, err := os.Stat(w.name); err == nil && w.f != nil && os.SameFile(now, w.info) {
+		if now.Mode().IsRegular() && now.Size() == 0 {
+			w.midLine = false
+		}
+		return nil
+	}
+	_ = w.Close() // the errors of its writes were counted
+	f, err := openForAppend(w.name)
+	if err != nil {
+		return err
+	}
+	if w.info, err = f.Stat(); err != nil {
+		return errors.Join(err, f.Close())
+	}
+	w.f, w.midLine = f, w.endsMidLine()
+	return nil
+}
+
+// endsMidLine reports whether the file that was just opened ends with a part of a line, as after a crash.
+func (w *file) endsMidLine() bool {
+	if !w.info.Mode().IsRegular() || w.info.Size() == 0 {
+		return false
+	}
+	f, err := os.Open(w.name)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	var last [1]byte
+	_, err = f.ReadAt(last[:], w.info.Size()-1)
+	return err == nil && last[0] != '\n'
+}
+
+// removeLast removes the n bytes that were written last, and reports whether it did. It leaves the
+// file alone if another writer has changed it since.
+func (w *file) removeLast(n int) bool {
+	if w.name == "" {
+		return false // it may not be open for appending, so the next write would leave a hole
+	}
+	end, err := w.f.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return false
+	}
+	now, err := w.f.Stat()
+	return err == nil && now.Size() == end && w.f.Truncate(end-int64(n)) == nil
+}
+
+// Close closes the file, unless it is standard output.
+func (w *file) Close() error {
+	if w.name == "" || w.f == nil {
+		return nil
+	}
+	f := w.f
+	w.f = nil
+	return f.Close()
+}

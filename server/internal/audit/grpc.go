@@ -1,0 +1,200 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+)
+
+// Around returns the options of a gRPC server: api, which checks permissions, between the log's own.
+//
+// The interceptor before api sees the calls that api refuses. The one after it sees each response before
+// api replaces a large one by its encoding.
+func (l *Log) Around(api []grpc.ServerOption) []grpc.ServerOption {
+	if l == nil {
+		return api
+	}
+	before := []grpc.ServerOption{grpc.ChainUnaryInterceptor(l.beforeChecks), grpc.ChainStreamInterceptor(l.serveStream)}
+	return slices.Concat(before, api, []grpc.ServerOption{grpc.ChainUnaryInterceptor(afterChecks)})
+}
+
+// call is a gRPC call in flight.
+type call struct {
+	log     *Log
+	ctx     context.Context
+	method  string
+	class   class
+	user    string // at the start; the call may end the user's token
+	handled bool   // the call is unary, and has reached its handler
+}
+
+type callKey struct{}
+
+func (l *Log) newCall(ctx context.Context, method string, req any) call {
+	c := call{log: l, ctx: ctx, method: method, class: classOf(method, req)}
+	if l.wants(c.class, succeeded) {
+		c.user = l.cfg.User(ctx)
+	}
+	return c
+}
+
+// record records a request of the call. req and resp may be nil.
+func (c *call) record(res result, req, resp any, err error) {
+	if !c.log.wants(c.class, res) {
+		return
+	}
+	from, ok := c.log.senderOf(c.ctx)
+	if !ok {
+		return
+	}
+	e := entry{sender: from, action: path.Base(c.method), class: c.class, result: res}
+	if login, ok := req.(*pb.AuthenticateRequest); ok {
+		if err == nil {
+			e.user = login.GetName()
+		}
+	} else if e.user = c.user; e.user == "" {
+		e.user = c.log.cfg.User(c.ctx) // this member may have learned of the token during the call
+	}
+	if err != nil {
+		e.err, resp = status.Convert(err).Message(), nil
+	}
+	c.log.record(e, func(r *record) { r.describe(req, resp) })
+}
+
+func (l *Log) beforeChecks(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	if l.cfg.Exempt(info.FullMethod) {
+		return next(ctx, req)
+	}
+	c := l.newCall(ctx, info.FullMethod, req)
+	resp, err := next(context.WithValue(ctx, callKey{}, &c), req)
+	if !c.handled {
+		c.record(resultOf(err, false), req, nil, err)
+	}
+	return resp, err
+}
+
+func afterChecks(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	resp, err := next(ctx, req)
+	if c, ok := ctx.Value(callKey{}).(*call); ok {
+		c.handled = true
+		c.record(resultOf(err, c.class == change), req, resp, err)
+	}
+	return resp, err
+}
+
+// stream records the requests of a streaming call. Handlers respond to requests in their order.
+type stream struct {
+	grpc.ServerStream
+	call
+
+	mu        sync.Mutex
+	pending   []any // the requests without a response, oldest first
+	received  bool
+	hiddenErr error // of a call that the handler has made
+}
+
+type streamKey struct{}
+
+func (l *Log) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if l.cfg.Exempt(info.FullMethod) {
+		return next(srv, ss)
+	}
+	s := &stream{ServerStream: ss}
+	s.call = l.newCall(context.WithValue(ss.Context(), streamKey{}, s), info.FullMethod, nil)
+	err := next(srv, s)
+	s.end(err)
+	return err
+}
+
+// Context implements grpc.ServerStream.
+func (s *stream) Context() context.Context { return s.ctx }
+
+// RecvMsg implements grpc.ServerStream.
+func (s *stream) RecvMsg(m any) error {
+	if err := s.ServerStream.RecvMsg(m); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch req := m.(type) {
+	case *pb.WatchRequest:
+		if create := req.GetCreateRequest(); create != nil {
+			s.pending = append(s.pending, create)
+		}
+	case *pb.LeaseKeepAliveRequest, *pb.RangeRequest:
+		s.pending = append(s.pending, req)
+	default:
+		if !s.received {
+			s.pending = append(s.pending, req)
+			s.record(started, req, nil, nil)
+		}
+	}
+	s.received = true
+	return nil
+}
+
+// SendMsg implements grpc.ServerStream.
+func (s *stream) SendMsg(m any) error {
+	switch resp := m.(type) {
+	case *pb.WatchResponse:
+		if resp.GetCreated() {
+			err := watchError(resp)
+			s.record(resultOf(err, false), s.takeRequest(), resp, err)
+		}
+	case *pb.LeaseKeepAliveResponse:
+		s.takeRequest()
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// takeRequest removes the oldest pending request and returns it, or nil.
+func (s *stream) takeRequest() (req any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.pending) > 0 {
+		req, s.pending[0], s.pending = s.pending[0], nil, s.pending[1:]
+	}
+	return req
+}
+
+// watchError returns why a watch was not created, or nil. The protocol has only the text of the error.
+func watchError(resp *pb.WatchResponse) error {
+	if !resp.GetCanceled() {
+		return nil
+	}
+	for _, r := range refusals {
+		if resp.GetCancelReason() == r.err.Error() {
+			return r.err
+		}
+	}
+	return errors.New(resp.GetCancelReason())
+}
+
+// setHiddenError keeps the error of a call that the handler has made. As in etcd, Observe returns no error
+// if the caller may not read the election.
+func (s *stream) setHiddenError(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hiddenErr = err
+}
+
+// end records the request that the handler was serving when it returned err, or that the stream was refused.
+func (s *stream) end(err error) {
+	req := s.takeRequest()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.method == observeMethod && s.received && s.ctx.Err() != nil {
+		err, s.hiddenErr = nil, nil // this stream has no other regular end
+	}
+	err = cmp.Or(err, s.hiddenErr)
+	if req != nil || !s.received && err != nil && s.ctx.Err() == nil {
+		s.record(resultOf(err, s.class == change), req, nil, err)
+	}
+}

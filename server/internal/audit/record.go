@@ -1,0 +1,140 @@
+package audit
+
+import (
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+const (
+	// maxRecordBytes is the size at which a record is truncated. It is enough for a request of the default
+	// maximum size in which each byte is escaped, so that a long key can't hide the keys after it.
+	maxRecordBytes = 12 << 20
+	// maxRefusedBytes is that size for a request that had no effect. Anybody can send such requests.
+	maxRefusedBytes = 16 << 10
+)
+
+// record builds one line of JSON.
+type record struct {
+	b         []byte
+	time      time.Time
+	limit     int // texts and lists end when b has this size
+	truncated bool
+}
+
+var records = sync.Pool{New: func() any { return new(record) }}
+
+// begin returns a record with the fields that all records have. The caller must release it.
+func (l *Log) begin(action string, limit int) *record {
+	r := records.Get().(*record)
+	*r = record{b: append(r.b[:0], '{'), time: time.Now(), limit: limit}
+	r.timestamp("time", r.time)
+	r.text("node", l.cfg.Node)
+	r.text("action", action)
+	return r
+}
+
+// finish returns the line, which is valid until the record is released.
+func (r *record) finish() []byte {
+	if r.truncated {
+		r.boolean("truncated", true)
+	}
+	r.b = append(r.b, '}', '\n')
+	return r.b
+}
+
+func (r *record) release() {
+	if cap(r.b) <= 64<<10 {
+		records.Put(r)
+	}
+}
+
+// full reports whether the record has reached its limit, and then marks it as truncated.
+func (r *record) full() bool {
+	r.truncated = r.truncated || len(r.b) >= r.limit
+	return r.truncated
+}
+
+// comma separates the next field or element from the previous one.
+func (r *record) comma() {
+	if last := r.b[len(r.b)-1]; last != '{' && last != '[' {
+		r.b = append(r.b, ',')
+	}
+}
+
+func (r *record) field(name string) {
+	r.comma()
+	r.b = append(append(append(r.b, '"'), name...), '"', ':')
+}
+
+func (r *record) boolean(name string, v bool) {
+	r.field(name)
+	r.b = strconv.AppendBool(r.b, v)
+}
+
+func (r *record) number(name string, v int64) {
+	r.field(name)
+	r.b = strconv.AppendInt(r.b, v, 10)
+}
+
+// id adds the ID of a lease or a member in hexadecimal, unless it is 0.
+func (r *record) id(name string, v uint64) {
+	if v != 0 {
+		r.field(name)
+		r.b = fmt.Appendf(r.b, `"%016x"`, v)
+	}
+}
+
+func (r *record) timestamp(name string, t time.Time) {
+	r.field(name)
+	r.b = append(t.UTC().AppendFormat(append(r.b, '"'), "2006-01-02T15:04:05.000000Z"), '"')
+}
+
+// text adds a key or a name, unless it is empty. If s is not valid UTF-8, which JSON can't hold, text adds
+// it in base64 under another name.
+func (r *record) text(name, s string) {
+	if s == "" || r.full() {
+		return
+	}
+	if !utf8.ValidString(s) {
+		if room := (r.limit - len(r.b)) / 4 * 3; len(s) > room {
+			s, r.truncated = s[:room], true
+		}
+		r.field(name + "_base64")
+		r.b = append(base64.StdEncoding.AppendEncode(append(r.b, '"'), []byte(s)), '"')
+		return
+	}
+	r.field(name)
+	b := append(r.b, '"')
+	for _, c := range s {
+		if len(b) >= r.limit {
+			r.truncated = true
+			break
+		}
+		switch {
+		case c == '"' || c == '\\':
+			b = append(b, '\\', byte(c))
+		case ' ' <= c && c <= '~':
+			b = append(b, byte(c))
+		case unicode.IsPrint(c):
+			b = utf8.AppendRune(b, c)
+		default: // it might end the line for some reader, control a terminal, or be invisible
+			for _, unit := range utf16.AppendRune(make([]uint16, 0, 2), c) {
+				b = hex.AppendEncode(append(b, `\u`...), []byte{byte(unit >> 8), byte(unit)})
+			}
+		}
+	}
+	r.b = append(b, '"')
+}
+
+// keys adds a key or a range of keys, as etcd's requests give them.
+func (r *record) keys(key, end []byte) {
+	r.text("key", string(key))
+	r.text("range_end", string(end))
+}

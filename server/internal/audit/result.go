@@ -1,0 +1,115 @@
+package audit
+
+import (
+	"context"
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/kv"
+)
+
+// result is the outcome of a request.
+type result string
+
+const (
+	succeeded       result = "ok"
+	started         result = "started" // another record follows at the end
+	denied          result = "denied"
+	unauthenticated result = "unauthenticated"
+	failed          result = "failed" // nothing was changed
+	unknown         result = "unknown"
+)
+
+// class decides when a request is recorded.
+type class byte
+
+const (
+	change  class = iota // always
+	access               // always, although it changes nothing
+	read                 // unless Config.NoReads is set
+	routine              // only if the caller is refused
+)
+
+// refusals are the errors for a caller who may not send a request.
+var refusals = []struct {
+	err    error
+	result result
+}{
+	{rpctypes.ErrGRPCPermissionDenied, denied},
+	{rpctypes.ErrGRPCUserEmpty, unauthenticated},
+	{rpctypes.ErrGRPCInvalidAuthToken, unauthenticated},
+	{rpctypes.ErrGRPCAuthOldRevision, unauthenticated},
+	{rpctypes.ErrGRPCAuthFailed, unauthenticated},
+	{kv.ErrNoPasswordUser, unauthenticated},
+}
+
+// resultOf returns the result of a request that returned err. mayHaveChanged is false if the request
+// changes nothing, or has not reached its handler.
+func resultOf(err error, mayHaveChanged bool) result {
+	if err == nil {
+		return succeeded
+	}
+	// The Lock and Election services return errors in the form of etcd's client.
+	is := func(target error) bool { return errors.Is(err, target) || errors.Is(err, rpctypes.Error(target)) }
+	for _, r := range refusals {
+		if is(r.err) {
+			return r.result
+		}
+	}
+	if !mayHaveChanged || is(rpctypes.ErrGRPCNoLeader) || is(rpctypes.ErrGRPCUnhealthy) {
+		return failed
+	}
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+		return unknown
+	}
+	var code codes.Code
+	if st, ok := status.FromError(err); ok {
+		code = st.Code()
+	} else if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = e.Code()
+	}
+	switch code {
+	case codes.Unavailable, codes.Canceled, codes.DeadlineExceeded, codes.Unknown, codes.Internal:
+		return unknown
+	}
+	return failed
+}
+
+// wants reports whether a request is recorded.
+func (l *Log) wants(c class, res result) bool {
+	return c == change || c == access || c == read && !l.cfg.NoReads || res == denied || res == unauthenticated
+}
+
+// entry is what all records of requests have.
+type entry struct {
+	sender
+	action string
+	class  class
+	result result
+	err    string
+}
+
+// record adds the record of a request, to which details adds the fields that depend on the action.
+func (l *Log) record(e entry, details func(*record)) {
+	// Reads and requests without effect get half of the queue, so that a flood of them can't displace changes.
+	size, queue := maxRefusedBytes, maxPending/2
+	if e.result == succeeded || e.result == started || e.result == unknown {
+		size = maxRecordBytes
+		if e.class != read {
+			queue = maxPending
+		}
+	}
+	r := l.begin(e.action, size)
+	r.text("result", string(e.result))
+	r.text("addr", e.addr)
+	r.text("via", e.via)
+	r.text("user", e.user)
+	r.text("cert", e.cert)
+	r.text("cert_serial", e.serial)
+	r.text("error", e.err)
+	details(r)
+	l.add(r, queue)
+}

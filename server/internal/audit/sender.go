@@ -1,0 +1,95 @@
+package audit
+
+import (
+	"context"
+	"crypto/subtle"
+	"crypto/tls"
+	"fmt"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+)
+
+// sender says who has sent a request.
+type sender struct {
+	user         string
+	via          string // the protocol
+	addr         string
+	cert, serial string // of the verified client certificate
+}
+
+// newSender returns the sender at the other end of a connection. state is nil without TLS.
+func newSender(via, addr string, state *tls.ConnectionState) sender {
+	s := sender{via: via, addr: addr}
+	switch addr {
+	case "", "@":
+		s.addr = "unix"
+	case "bufconn":
+		s.addr = "in-process"
+	}
+	if state != nil && len(state.VerifiedChains) > 0 {
+		cert := state.VerifiedChains[0][0]
+		s.cert, s.serial = cert.Subject.String(), fmt.Sprintf("%X", cert.SerialNumber.Bytes())
+	}
+	return s
+}
+
+// senderKey is the metadata key for the sender of a call that this process sends to itself. It has the
+// values that [Log.forward] adds, after any that a client has put into its HTTP headers.
+const senderKey = "muster-audit-sender-bin"
+
+// senderOf returns the sender of a gRPC call, without the user. It returns false for the calls that the
+// Lock and Election services make, because the request that has caused them is recorded.
+func (l *Log) senderOf(ctx context.Context) (sender, bool) {
+	if v := metadata.ValueFromIncomingContext(ctx, senderKey); len(v) >= 5 {
+		if v = v[len(v)-5:]; subtle.ConstantTimeCompare([]byte(v[0]), []byte(l.secret)) == 1 {
+			return sender{via: v[1], addr: v[2], cert: v[3], serial: v[4]}, v[1] != ""
+		}
+	}
+	p, ok := peer.FromContext(ctx)
+	if !ok || p.Addr == nil {
+		return sender{via: "grpc"}, true
+	}
+	if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
+		return newSender("grpc", p.Addr.String(), &info.State), true
+	}
+	return newSender("grpc", p.Addr.String(), nil), true
+}
+
+// forward returns the context for a call of this process to itself. If an HTTP request has caused the
+// call, the context names its sender.
+func (l *Log) forward(ctx context.Context) context.Context {
+	var s sender
+	if r := httpRequestOf(ctx); r != nil {
+		s = r.sender
+		r.passedOn.Store(true)
+	}
+	return metadata.AppendToOutgoingContext(ctx,
+		senderKey, l.secret, senderKey, s.via, senderKey, s.addr, senderKey, s.cert, senderKey, s.serial)
+}
+
+// DialOptions returns the options for the connection on which the gateway, the console, and the Lock and
+// Election services call the gRPC server.
+func (l *Log) DialOptions() []grpc.DialOption {
+	if l == nil {
+		return nil
+	}
+	return []grpc.DialOption{
+		grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, resp any,
+			conn *grpc.ClientConn, next grpc.UnaryInvoker, opts ...grpc.CallOption,
+		) error {
+			err := next(l.forward(ctx), method, req, resp, conn, opts...)
+			if s, ok := ctx.Value(streamKey{}).(*stream); ok && err != nil {
+				s.setHiddenError(err)
+			}
+			return err
+		}),
+		grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc,
+			conn *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
+			return next(l.forward(ctx), desc, conn, method, opts...)
+		}),
+	}
+}
