@@ -5,7 +5,10 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/base64"
+	"io"
 	"net/http"
+	"slices"
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
@@ -71,7 +74,10 @@ func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	c := &Call{id: rand.Text(), client: budget.HTTPClient(r), ended: ended, large: make(chan largeMessage, 1)}
 	g.calls.Store(c.id, c)
 	defer g.calls.Delete(c.id)
-	g.json.ServeHTTP(&callWriter{ResponseWriter: w, call: c}, r.WithContext(context.WithValue(r.Context(), callContextKey{}, c)))
+	_, webSocket := w.(*messageWriter)
+	out := &callWriter{ResponseWriter: w, call: c, http1: r.ProtoMajor == 1 && !webSocket}
+	out.conn, _ = r.Context().Value(http.LocalAddrContextKey).(observable)
+	g.json.ServeHTTP(out, r.WithContext(context.WithValue(r.Context(), callContextKey{}, c)))
 }
 
 // callMetadata returns the metadata by which the gRPC server finds the call of a request.
@@ -83,12 +89,25 @@ func callMetadata(ctx context.Context, _ *http.Request) metadata.MD {
 type callWriter struct {
 	http.ResponseWriter
 	call    *Call
+	conn    observable // may be nil
+	http1   bool
 	replace bool // the next Write holds an empty message that stands for a large one
+
+	// chunks is true for a stream over HTTP/1. Each message and its newline must then be one chunk,
+	// because clients such as etcd3gw decode each chunk by itself.
+	chunks bool
 }
 
-// beforeMessage is called before a message from the gRPC server is written to w.
+// observable is a connection that reports the progress of a long write; see package listener.
+type observable interface {
+	ObserveWrites(func(n int)) (stop func())
+}
+
+// beforeMessage is called before a message from the gRPC server is written to w. Before a
+// stream begins, it is called without a message.
 func beforeMessage(_ context.Context, w http.ResponseWriter, m proto.Message) error {
 	if w, ok := w.(*callWriter); ok {
+		w.chunks = w.chunks || m == nil && w.http1
 		w.replace = m != nil && len(w.call.large) > 0 && proto.Size(m) == 0
 	}
 	return nil
@@ -97,19 +116,52 @@ func beforeMessage(_ context.Context, w http.ResponseWriter, m proto.Message) er
 // Unwrap lets [http.ResponseController] flush the response.
 func (w *callWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// Write implements http.ResponseWriter.
+// Write implements http.ResponseWriter. b is a whole message, or the newline that follows a
+// message of a stream.
 func (w *callWriter) Write(b []byte) (int, error) {
-	if !w.replace {
+	switch {
+	case w.replace:
+		w.replace = false
+		return len(b), w.writeLarge(b)
+	case !w.chunks:
 		return w.ResponseWriter.Write(b)
+	case string(b) == "\n":
+		return len(b), nil // it was written with its message
 	}
-	w.replace = false
+	_, err := w.ResponseWriter.Write(append(slices.Clip(b), '\n'))
+	return len(b), err
+}
+
+// writeLarge writes the large message for which the empty message in b stands.
+func (w *callWriter) writeLarge(b []byte) error {
 	m := <-w.call.large
 	m.stop()
-	defer m.reservation.Release()
+	r := m.reservation
+	defer r.Release()
+	if !w.chunks {
+		return writeInPlace(r.Track(w.ResponseWriter), b, m.Message)
+	}
+	// Package http makes a chunk of each write, so the JSON must be in memory as a whole.
+	var line bytes.Buffer
+	line.Grow(base64.StdEncoding.EncodedLen(proto.Size(m.Message)) + 4<<10)
+	if err := writeInPlace(&line, b, m.Message); err != nil {
+		return err
+	}
+	line.WriteByte('\n')
+	r.GrowTo(int64(line.Cap()))
+	if w.conn != nil {
+		defer w.conn.ObserveWrites(r.Sent)()
+	}
+	_, err := w.ResponseWriter.Write(line.Bytes())
+	return err
+}
+
+// writeInPlace writes the JSON in b to w, with m in place of the empty message.
+func writeInPlace(w io.Writer, b []byte, m proto.Message) error {
 	before, after, _ := bytes.Cut(b, []byte("{}")) // a stream wraps each message in another object
-	out := jsonWriter{Writer: bufio.NewWriterSize(m.reservation.Track(w.ResponseWriter), 32<<10)}
+	out := jsonWriter{Writer: bufio.NewWriterSize(w, 32<<10)}
 	out.put(before)
 	out.message(m.ProtoReflect())
 	out.put(after)
-	return len(b), out.finish()
+	return out.finish()
 }

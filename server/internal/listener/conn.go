@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"io"
 	"net"
+	"sync/atomic"
 
 	"golang.org/x/net/http2"
 )
@@ -16,6 +17,7 @@ type conn struct {
 	head     []byte // read already, and to be returned next
 	bytes    *ByteCounts
 	maxWrite int // bytes written at a time; 0: any number
+	observer atomic.Pointer[func(n int)]
 
 	// dropAck makes Read drop the client's first HTTP/2 SETTINGS acknowledgement, which
 	// answers the SETTINGS frame of beginsWithGRPC. Package http did not send that frame, and
@@ -59,6 +61,13 @@ func (a localAddr) Abort() {
 // called first.
 func (a localAddr) AfterClose(f func()) (stop func() bool) {
 	return context.AfterFunc(a.conn.closed, f)
+}
+
+// ObserveWrites makes the connection call f with the size of each part that it has written, until stop
+// is called. A connection has one observer at a time.
+func (a localAddr) ObserveWrites(f func(n int)) (stop func()) {
+	a.conn.observer.Store(&f)
+	return func() { a.conn.observer.Store(nil) }
 }
 
 // httpWrite is the maximum size in bytes of one write to an HTTP connection. Small
@@ -122,6 +131,9 @@ func (c *conn) Write(b []byte) (n int, err error) {
 		k, err := c.Conn.Write(part)
 		n += k
 		c.bytes.Sent.Add(uint64(k))
+		if observe := c.observer.Load(); observe != nil {
+			(*observe)(k)
+		}
 		if err != nil || n == len(b) {
 			return n, err
 		}
