@@ -2,21 +2,27 @@ package main
 
 import (
 	"cmp"
-	"fmt"
+	"context"
+	"errors"
 	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
-	"github.com/musterhq/muster/server"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
+)
+
+// These are the default names of a member and of a cluster in etcd and etcdutl.
+const (
+	etcdMemberName  = "default"
+	etcdClusterName = "etcd-cluster"
 )
 
 func (a *app) restoreCommand() *cobra.Command {
-	var dir, initialCluster, token string
-	var opt server.RestoreOptions
 	cmd := &cobra.Command{
 		Use:   "restore FILE --data-dir DIR",
 		Short: "Create a new cluster from a snapshot of muster or etcd",
@@ -29,8 +35,7 @@ It is enough to restore one node. Nodes with empty data directories join and rec
 data. A node that is started without seeds, and was restored without --initial-cluster,
 serves at once.
 
-FILE is a snapshot of muster or of etcd 3.4 to 3.7. With --skip-hash-check, it may also be
-the file member/snap/db in the data directory of a stopped etcd.
+` + snapshotFileHelp + `
 
 The new cluster has a new ID, so members of the old cluster can't connect to it.
 Keys, their history, leases, users, roles and alarms are restored.
@@ -40,64 +45,118 @@ newer revisions than the snapshot has. Use --bump-revision with a number that is
 larger than the number of writes since the snapshot, such as 1000000000, and
 --mark-compacted, so that these clients read everything again.
 
-DIR must be missing or empty. If the command is interrupted, delete DIR and repeat it.`,
-		Args: wantArgs(1, 1),
+DIR must be missing or empty. Its disk needs as much free space as the plain snapshot has,
+and as much again for a temporary copy unless FILE is the plain snapshot; TMPDIR names
+another place for that copy. If the command is interrupted, repeat it.`,
 	}
-	flags := cmd.Flags()
+	a.addRestore(cmd, false)
+	return cmd
+}
+
+func (a *app) snapshotRestoreCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Create a new cluster from a snapshot, with the flags and defaults of etcdutl",
+		Long: "Create a data directory from a snapshot. The command is `muster restore` with the defaults of\n" +
+			"`etcdutl snapshot restore`, whose command lines it accepts. `muster help restore` has the details.\n\n" + snapshotFileHelp,
+	}
+	a.addRestore(cmd, true)
+	for name, usage := range map[string]string{
+		"data-dir": "data directory to create (default: NAME.etcd)",
+		"name":     `name of the member (default "` + etcdMemberName + `")`,
+		"cluster":  `name of the new cluster (default: --initial-cluster-token, or "` + etcdClusterName + `")`,
+	} {
+		cmd.Flag(name).Usage, cmd.Flag(name).DefValue = usage, ""
+	}
+	return cmd
+}
+
+// addRestore gives cmd the flags and the function of a restore. With likeEtcdutl, the defaults are those of etcdutl.
+func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
+	var dir, initialCluster, token string
+	var opt snapshot.RestoreOptions
+	node, flags := &opt.Node, cmd.Flags()
 	flags.StringVar(&dir, "data-dir", "",
 		"data directory to create (default: NAME.muster, or NAME.etcd if --initial-cluster lists several members)")
-	flags.StringVar(&opt.Name, "name", "", "name of the member (default: the host name)")
-	flags.StringVar(&opt.Cluster, "cluster", "muster", "name of the new cluster")
+	flags.StringVar(&node.Name, "name", "", "name of the member (default: the host name)")
+	flags.StringVar(&node.Cluster, "cluster", "muster", "name of the new cluster")
 	flags.Int64Var(&opt.BumpRevision, "bump-revision", 0, "number to add to the revision of the store")
 	flags.BoolVar(&opt.MarkCompacted, "mark-compacted", false, "mark all history as compacted, which ends the watches of old clients")
-	flags.BoolVar(&opt.SkipHashCheck, "skip-hash-check", false,
-		"don't verify the checksum; needed for a file from etcd's data directory, which has none")
-	out := a.newOutput(flags)
-	flags.Int64Var(&opt.BumpRevision, "revision-bump", 0, "")
 	flags.StringVar(&initialCluster, "initial-cluster", "",
 		"all members as NAME=URL,... as for etcdutl; they are the seeds if the node is started without any")
+	addReadFlags(flags, &opt.Options)
+	out := a.newOutput(flags)
+	// These flags are accepted so that command lines for etcdutl work.
+	flags.Int64Var(&opt.BumpRevision, "revision-bump", 0, "")
 	flags.StringVar(&token, "initial-cluster-token", "", "")
-	flags.String("initial-advertise-peer-urls", "", "")
-	for _, name := range []string{"revision-bump", "initial-cluster-token", "initial-advertise-peer-urls"} {
-		_ = flags.MarkHidden(name) // accepted so that command lines for etcdutl work
+	flags.StringP("write-out", "w", "", "")
+	for _, name := range []string{"revision-bump", "initial-cluster-token", "write-out"} {
+		flags.Lookup(name).Hidden = true
 	}
-	cmd.RunE = func(_ *cobra.Command, args []string) (err error) {
+	ignoreFlags(flags, "initial-advertise-peer-urls", "initial-memory-map-size", "wal-dir")
+	cmd.Args = wantArgs(1, 1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if opt.BumpRevision < 0 {
 			return exit.Usagef("--bump-revision %d: revisions can't decrease", opt.BumpRevision)
 		}
+		if likeEtcdutl {
+			node.Name, token = cmp.Or(node.Name, etcdMemberName), cmp.Or(token, etcdClusterName)
+		}
 		givenDir := dir
-		if opt.Name, dir, err = serveflags.Defaults(opt.Name, dir); err != nil {
+		if node.Name, dir, err = serveflags.Defaults(node.Name, dir); err != nil {
 			return exit.Usagef("%w", err)
 		}
-		if strings.Contains(initialCluster, ",") {
-			if opt.Seeds, err = etcdflags.RestoreSeeds(initialCluster, opt.Name); err != nil {
+		several := strings.Contains(initialCluster, ",")
+		if several {
+			if node.Seeds, err = etcdflags.RestoreSeeds(initialCluster, node.Name); err != nil {
 				return exit.Usagef("%w", err)
 			}
+		}
+		if several || likeEtcdutl {
 			// These are the defaults of etcdutl and of `muster serve --etcd-flags`.
-			dir = cmp.Or(givenDir, opt.Name+".etcd")
+			dir = cmp.Or(givenDir, node.Name+".etcd")
 			if !flags.Changed("cluster") {
-				opt.Cluster = cmp.Or(token, opt.Cluster)
+				node.Cluster = cmp.Or(token, node.Cluster)
 			}
+		}
+		if flags.Changed("wal-dir") {
+			printf(a.err, "warning: --wal-dir has no effect: the log is in %s\n", dir)
 		}
 		progress := a.newProgress()
 		opt.Progress = func(percent int) { progress("restoring: %d %%", percent) }
-		r, err := server.Restore(args[0], dir, opt)
+		var r muster.Restoration
+		err = a.readSnapshot(cmd.Context(), args[0], func(ctx context.Context, file io.Reader) (err error) {
+			r, err = snapshot.Restore(ctx, file, dir, opt)
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		return out.print(r, func(w io.Writer) {
-			fmt.Fprintf(w, `Restored into %s: member %s (%s) of the new cluster %q, from snapshot %s.
+		return out.print(r, func(w io.Writer) { printRestoration(w, r, node.Seeds) })
+	}
+}
+
+func printRestoration(w io.Writer, r muster.Restoration, seeds string) {
+	printf(w, `Restored into %s: member %s (%s) of the new cluster %q, from snapshot %s.
 
 Restore the same file on the other machines, or leave their data directories empty.
 All nodes need the same seeds. Start this member:
   muster serve --name %[2]s --cluster %[4]s --data-dir %[1]s --seeds %[6]s
-`, r.Dir, r.Name, r.ID, r.Cluster, r.Backup, cmp.Or(opt.Seeds, "PEER-ADDRESSES"))
-			if opt.Seeds == "" {
-				fmt.Fprintf(w, `Or start this node without --seeds, as the only member of cluster %s, and the others with:
+`, r.Dir, r.Name, r.ID, r.Cluster, r.Backup, cmp.Or(seeds, "PEER-ADDRESSES"))
+	if seeds == "" {
+		printf(w, `Or start this node without --seeds, as the only member of cluster %s, and the others with:
   muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
 `, r.ClusterID, r.Cluster, strings.ToUpper(r.Name))
-			}
-		})
 	}
-	return cmd
+}
+
+// keepsDefaultName reports whether a node whose start has failed with err must be started as
+// [etcdMemberName] instead. Scripts for etcdutl often restore without --name, and then start the member
+// under its usual name. etcd renames the member in that case, but the name of a muster node is fixed.
+func keepsDefaultName(err error, flags *serveflags.Flags, node muster.Config) bool {
+	if !errors.Is(err, muster.ErrData) || node.Name == etcdMemberName || flags.HasName() && !flags.EtcdFlags {
+		return false
+	}
+	stored, err := muster.Inspect(node.DataDir)
+	return err == nil && stored.Name == etcdMemberName
 }

@@ -111,6 +111,11 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	for {
 		running.Store(nil)
 		srv, err := startServer(ctx, cfg, log)
+		if keepsDefaultName(err, flags, cfg.Node) {
+			log.Warn("this member keeps the name in its data directory; to choose a name, restore with --name", "name", etcdMemberName)
+			cfg.Node.Name = etcdMemberName
+			continue
+		}
 		if err == nil {
 			running.Store(srv)
 			err = supervise(ctx, srv, manager, signals, log)

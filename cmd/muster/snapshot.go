@@ -6,9 +6,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
@@ -21,12 +24,12 @@ import (
 func (a *app) snapshotCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
-		Short: "Save a backup of the cluster to a file, or check such a file",
+		Short: "Save a backup of the cluster to a file, or check or restore such a file",
 		Long: `A snapshot is a file with the whole contents of the store at one revision: a backup
 of the cluster. It has etcd's format, so both ` + "`muster restore` and `etcdutl snapshot restore`" + `
 create a new cluster from it.`,
 	}
-	cmd.AddCommand(a.snapshotSaveCommand(), a.snapshotStatusCommand())
+	cmd.AddCommand(a.snapshotRestoreCommand(), a.snapshotSaveCommand(), a.snapshotStatusCommand())
 	return cmd
 }
 
@@ -38,25 +41,41 @@ func (a *app) snapshotSaveCommand() *cobra.Command {
 all writes that this member has applied, so use a member that is up to date. The data
 is written to FILE.part first, and renamed when it is complete and verified.
 
+If FILE ends in .gz, .zst, .zip, .tar, .tar.gz or .tar.zst, it gets that format. If FILE
+is -, the plain snapshot goes to standard output; keep it only if the exit code is 0.
+
 The member prepares the file on its own disk, where it needs up to three times the size
 of all keys and values.`,
 		Args: wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
-		start := time.Now()
-		n, err := a.saveSnapshot(context.WithoutCancel(ctx), s, args[0])
+		start, file, save := time.Now(), args[0], a.saveSnapshot
+		if file == "-" {
+			save, s.Writer = a.streamSnapshot, a.err
+		}
+		n, err := save(context.WithoutCancel(ctx), s, file) // --timeout limits only the time to connect
 		if err != nil {
 			return err
 		}
-		return s.print(map[string]any{"file": args[0], "bytes": n}, func(w io.Writer) {
-			fmt.Fprintf(w, "saved %s: %s in %s, checksum verified\n", args[0], event.Bytes(n), time.Since(start).Round(time.Millisecond))
+		return s.print(map[string]any{"file": file, "bytes": n}, func(w io.Writer) {
+			printf(w, "saved %s: %s in %s, checksum verified\n",
+				describeFile(file, "to standard output"), event.Bytes(n), time.Since(start).Round(time.Millisecond))
 		})
 	})
 }
 
-// saveSnapshot saves a snapshot to a file. The flag --timeout limits only the time to connect.
+// unsupportedExtensions lists the extensions of compressed formats that muster doesn't write.
+var unsupportedExtensions = []string{".7z", ".br", ".bz2", ".lz4", ".lzma", ".tbz2", ".txz", ".xz"}
+
+// saveSnapshot saves a snapshot to a new file, and returns the size of the file.
 func (a *app) saveSnapshot(ctx context.Context, s *session, file string) (n int64, err error) {
+	if file == "" {
+		return 0, exit.Usagef("the name of the file is empty")
+	}
 	if _, err := os.Lstat(file); err == nil {
 		return 0, exit.Usagef("%s exists already; choose another name", file)
+	}
+	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
+		printf(a.err, "warning: muster doesn't write the format %s, so the file is not compressed; use .gz or .zst\n", ext)
 	}
 	conn, err := s.Dial(ctx)
 	if err != nil {
@@ -64,45 +83,96 @@ func (a *app) saveSnapshot(ctx context.Context, s *session, file string) (n int6
 	}
 	defer conn.Close()
 	part := file + ".part"
-	defer func() {
-		if err != nil {
-			_ = os.Remove(part)
+	err = interruptible(ctx, func(ctx context.Context) (err error) {
+		if n, err = snapshot.DownloadAs(ctx, conn, part, file, a.saveProgress()); err != nil {
+			return client.ReadError(err)
 		}
-	}()
-	progress := a.newProgress()
-	n, err = snapshot.Download(ctx, conn, part, func(step string, percent int) {
-		progress("%s the snapshot: %d %%", step, percent)
+		// The file gets its name only now, so that an incomplete one is never taken for a backup.
+		return os.Rename(part, file)
 	})
 	if err != nil {
-		return n, client.ReadError(err)
-	}
-	// The file gets its name only now, so that an incomplete one is never taken for a backup.
-	if err := os.Rename(part, file); err != nil {
+		_ = os.Remove(part)
 		return n, err
 	}
 	return n, fsys.SyncDir(fsys.OS, filepath.Dir(file))
 }
 
+// streamSnapshot writes a snapshot to standard output, and returns its size.
+func (a *app) streamSnapshot(ctx context.Context, s *session, _ string) (int64, error) {
+	if isTerminal(unchecked(a.out)) {
+		return 0, exit.Usagef("a snapshot can't be written to a terminal; give a file, or redirect the output")
+	}
+	conn, err := s.Dial(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer conn.Close()
+	n, err := snapshot.Stream(ctx, conn, a.out, a.saveProgress())
+	if _, fromServer := status.FromError(err); err != nil && fromServer {
+		return n, client.ReadError(err)
+	}
+	return n, err
+}
+
+func (a *app) saveProgress() func(step string, percent int) {
+	progress := a.newProgress()
+	return func(step string, percent int) { progress("%s the snapshot: %d %%", step, percent) }
+}
+
 func (a *app) snapshotStatusCommand() *cobra.Command {
+	var opt snapshot.Options
+	var writeOut string
 	cmd := &cobra.Command{
 		Use:   "status FILE",
 		Short: "Verify a snapshot, and show what it contains",
 		Long: `Verify a snapshot, and show what it contains. The command unpacks the snapshot into a
-temporary directory (TMPDIR), which needs as much free space as the file has.`,
+temporary directory (TMPDIR), which needs as much free space as the plain snapshot has,
+or twice as much unless FILE is the plain snapshot.
+
+` + snapshotFileHelp,
 		Args: wantArgs(1, 1),
 	}
 	out := a.newOutput(cmd.Flags())
+	addReadFlags(cmd.Flags(), &opt)
+	cmd.Flags().StringVarP(&writeOut, "write-out", "w", "table", "format of the output, as for etcdutl: table, simple, json or fields")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		s, err := server.InspectSnapshot(cmd.Context(), args[0])
+		printText := statusFormats[writeOut]
+		if printText == nil {
+			return exit.Usagef("--write-out %q: want table, simple, json or fields", writeOut)
+		}
+		var info snapshot.Info
+		err := a.readSnapshot(cmd.Context(), args[0], func(ctx context.Context, r io.Reader) (err error) {
+			info, err = snapshot.Describe(ctx, r, opt)
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		return out.print(s, func(w io.Writer) {
-			table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
-				fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
-				fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), event.Bytes(s.Bytes),
-			}})
-		})
+		s := server.SnapshotStatus{
+			Hash: info.Hash.Sum, Revision: info.Revision, Compacted: info.Compacted,
+			Keys: info.Keys, Versions: info.Versions, Bytes: info.Bytes,
+		}
+		return out.print(s, func(w io.Writer) { printText(w, s) })
 	}
 	return cmd
+}
+
+// statusFormats maps the values of --write-out to the functions that print them. Except in the table,
+// the fields have the names and the order that scripts for etcdutl expect.
+var statusFormats = map[string]func(io.Writer, server.SnapshotStatus){
+	"table": func(w io.Writer, s server.SnapshotStatus) {
+		table(w, []string{"HASH", "#REVISION", "#COMPACTED", "#KEYS", "#VERSIONS", "#SIZE"}, [][]string{{
+			fmt.Sprintf("%08x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(max(s.Compacted, 0)),
+			fmt.Sprint(s.Keys), fmt.Sprint(s.Versions), event.Bytes(s.Bytes),
+		}})
+	},
+	"simple": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, "%x, %d, %d, %s\n", s.Hash, s.Revision, s.Keys, event.Bytes(s.Bytes))
+	},
+	"json": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, `{"hash":%d,"revision":%d,"totalKey":%d,"totalSize":%d}`+"\n", s.Hash, s.Revision, s.Keys, s.Bytes)
+	},
+	"fields": func(w io.Writer, s server.SnapshotStatus) {
+		fmt.Fprintf(w, "\"Hash\" : %d\n\"Revision\" : %d\n\"Keys\" : %d\n\"Size\" : %d\n", s.Hash, s.Revision, s.Keys, s.Bytes)
+	},
 }

@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/server"
 )
 
@@ -97,5 +100,60 @@ func damagedFile(t *testing.T, from, to string) {
 	b[len(b)/2] ^= 1
 	if err := os.WriteFile(to, b, 0o600); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestSnapshotFormatsAndPipes(t *testing.T) {
+	t.Parallel()
+	tmp := t.TempDir()
+	addr, _ := alone(t, "n1", filepath.Join(tmp, "n1"))
+	run := func(stdin string, args ...string) string {
+		t.Helper()
+		var out, stderr strings.Builder
+		if code := (&app{in: strings.NewReader(stdin), out: &out, err: &stderr}).run(args); code != exit.OK {
+			t.Fatalf("muster %s: exit %d, %s", args, code, &stderr)
+		}
+		return out.String()
+	}
+	run("", "put", "a", "1", "--endpoint", addr)
+	plain := run("", "snapshot", "save", "-", "--endpoint", addr)
+	want := run(plain, "snapshot", "status", "-", "-w", "json")
+	if !strings.Contains(want, fmt.Sprintf(`"revision":2,"totalKey":1,"totalSize":%d}`, len(plain))) {
+		t.Errorf("status of a snapshot of %d bytes: %s", len(plain), want)
+	}
+	for name, magic := range map[string]string{"a.db.gz": "\x1f\x8b", "a.zip": "PK", "a.db.tar": "a.db\x00", "a.tar.zst": "\x28\xb5"} {
+		file := filepath.Join(tmp, name)
+		run("", "snapshot", "save", file, "--endpoint", addr)
+		content, err := os.ReadFile(file)
+		if err != nil || !strings.HasPrefix(string(content), magic) {
+			t.Errorf("%s begins with %.8q, %v", name, content, err)
+		}
+		if got := run(string(content), "--write-out=json", "snapshot", "status", "-"); got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
+		}
+	}
+	var stderr strings.Builder
+	if code := (&app{out: fullDisk{}, err: &stderr}).run([]string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
+		t.Errorf("saved to a full disk: exit %d, %s", code, &stderr)
+	}
+	out := run(plain, "snapshot", "restore", "-", "--data-dir", filepath.Join(tmp, "r"), "--name", "m1", "--wal-dir", "w",
+		"--initial-cluster", "m1=http://a:2380,m2=http://b:2380", "--initial-cluster-token", "blue",
+		"--initial-advertise-peer-urls", "http://a:2380", "--initial-memory-map-size", "0", "--bump-revision", "9", "--mark-compacted")
+	if !strings.Contains(out, "--name m1 --cluster blue") || !strings.Contains(out, "--seeds a:2380,b:2380") {
+		t.Errorf("restored with the flags of etcdutl:\n%s", out)
+	}
+}
+
+func TestInterruptedRestoreDoesNotWaitForItsInput(t *testing.T) {
+	in, w := io.Pipe()
+	defer w.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		w.Write([]byte("\x1f\x8b"))
+		cancel()
+	}()
+	err := (&app{in: in}).readSnapshot(ctx, "-", snapshot.Verify)
+	if err == nil || !strings.Contains(err.Error(), "interrupted") {
+		t.Error(err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"io"
 	"os"
 
@@ -37,6 +38,21 @@ const (
 // Detect reports whether a file that begins with start looks like a bbolt database.
 func Detect(start []byte) bool {
 	return len(start) >= pageHeaderLen+4 && binary.NativeEndian.Uint32(start[pageHeaderLen:]) == boltMagic
+}
+
+// MinSize returns the size that a database which begins with start has at least, in bytes. It returns 0
+// unless start contains a valid meta page; see internal/common/meta.go in bbolt.
+func MinSize(start []byte) int64 {
+	const pageSizeAt, pagesAt, checksumAt = pageHeaderLen + 8, pageHeaderLen + 40, pageHeaderLen + 56
+	if !Detect(start) || len(start) < checksumAt+8 {
+		return 0
+	}
+	sum := fnv.New64a()
+	sum.Write(start[pageHeaderLen:checksumAt])
+	if sum.Sum64() != binary.NativeEndian.Uint64(start[checksumAt:]) {
+		return 0
+	}
+	return max(0, int64(binary.NativeEndian.Uint32(start[pageSizeAt:]))*int64(binary.NativeEndian.Uint64(start[pagesAt:])))
 }
 
 // checkPages checks that the pages of each bucket form a tree inside the file. bbolt

@@ -1,17 +1,16 @@
 package snapshot
 
 import (
-	"cmp"
+	"bufio"
 	"context"
 	"io"
 	"os"
-	"path/filepath"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 )
 
 // ProgressKey is the gRPC metadata key by which a client of Maintenance.Snapshot asks muster
@@ -26,53 +25,105 @@ const ProgressKey = "muster-snapshot-progress"
 func Download(
 	ctx context.Context, conn grpc.ClientConnInterface, path string, progress func(step string, percent int),
 ) (size int64, err error) {
+	return DownloadAs(ctx, conn, path, "", progress)
+}
+
+// DownloadAs is like [Download], but writes the format that the extension of name stands for:
+// gzip, zstd, zip, tar, or tar with gzip or zstd. It returns the size of the file.
+func DownloadAs(
+	ctx context.Context, conn grpc.ClientConnInterface, path, name string, progress func(step string, percent int),
+) (size int64, err error) {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
+	err = receive(ctx, conn, progress, func(r io.Reader, size int64) error {
+		p, w := packingOf(name), &fileWriter{file: file}
+		if !p.compresses() {
+			if err := w.expect(size); err != nil {
+				return err
+			}
+		}
+		buffered := bufio.NewWriterSize(w, bufferSize)
+		if err := p.write(buffered, r, size); err != nil {
+			return err
+		}
+		return buffered.Flush()
+	})
+	if err == nil {
+		err = file.Sync()
+	}
+	if err == nil {
+		size, err = file.Seek(0, io.SeekCurrent)
+	}
+	if err == nil {
+		_, err = file.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return size, err
+	}
+	return size, Verify(ctx, file)
+}
+
+// Stream writes a snapshot of a server to w, verifies it on the way, and returns its size. It calls
+// progress as [Download] does. After an error, what was written must not be used.
+func Stream(
+	ctx context.Context, conn grpc.ClientConnInterface, w io.Writer, progress func(step string, percent int),
+) (size int64, err error) {
+	err = receive(ctx, conn, progress, func(r io.Reader, _ int64) error {
+		d, err := scan(ctx, io.TeeReader(r, w), false)
+		if err == nil {
+			size = d.size
+		}
+		return err
+	})
+	return size, err
+}
+
+// receive requests a snapshot, and calls use as soon as the server has announced its size.
+func receive(ctx context.Context, conn grpc.ClientConnInterface, progress func(string, int), use func(io.Reader, int64) error) error {
 	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, ProgressKey, "1"))
 	defer cancel()
 	stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
 	if err != nil {
-		return 0, err
+		return err
 	}
-	for w := (&syncingWriter{file: file}); ; {
+	for {
 		m, err := stream.Recv()
 		if err == io.EOF {
-			return size, cmp.Or(file.Sync(), withName(file, Verify(ctx, io.NewSectionReader(file, 0, size))))
-		}
-		remaining := int64(m.GetRemainingBytes())
-		switch {
-		case err != nil:
-		case size == 0 && len(m.Blob) == 0:
-			progress("preparing", 100-int(remaining))
-			continue
-		case size == 0:
-			err = fsys.CheckSpace(filepath.Dir(path), int64(len(m.Blob))+remaining)
-		}
-		if err == nil {
-			_, err = w.Write(m.Blob)
+			return etcdsnap.Damaged("the server has sent nothing")
 		}
 		if err != nil {
-			return size, err
+			return err
 		}
-		size += int64(len(m.Blob))
-		progress("receiving", int(100*size/max(size+remaining, 1)))
+		if len(m.Blob) > 0 {
+			size := int64(len(m.Blob)) + int64(m.RemainingBytes) + ChecksumLen // remaining_bytes omits the checksum
+			return use(&blobReader{stream: stream, blob: m.Blob, size: size, progress: progress}, size)
+		}
+		progress("preparing", 100-int(m.RemainingBytes))
 	}
 }
 
-// syncingWriter syncs its file after every 32 MiB. Otherwise gigabytes of unwritten pages could
-// delay the syncs of a Raft log on the same disk.
-type syncingWriter struct {
-	file     *os.File
-	unsynced int
+// blobReader reads the blobs in the responses of Maintenance.Snapshot.
+type blobReader struct {
+	stream     pb.Maintenance_SnapshotClient
+	blob       []byte // received, and not read yet
+	read, size int64
+	progress   func(step string, percent int)
 }
 
-func (w *syncingWriter) Write(b []byte) (int, error) {
-	n, err := w.file.Write(b)
-	if w.unsynced += n; err == nil && w.unsynced >= 32<<20 {
-		w.unsynced, err = 0, w.file.Sync()
+// Read implements io.Reader.
+func (r *blobReader) Read(b []byte) (int, error) {
+	for len(r.blob) == 0 {
+		r.progress("receiving", int(100*r.read/max(r.size, r.read, 1)))
+		m, err := r.stream.Recv()
+		if err != nil {
+			return 0, err
+		}
+		r.blob = m.Blob
 	}
-	return n, err
+	n := copy(b, r.blob)
+	r.blob, r.read = r.blob[n:], r.read+int64(n)
+	return n, nil
 }

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/etcd/backup"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -19,23 +22,25 @@ import (
 type Options struct {
 	SkipHashCheck bool              // accept a snapshot in etcd's format whose checksum is missing or wrong
 	Progress      func(percent int) // called from time to time while the snapshot is extracted
-	// TempDir is the directory for temporary files; "" stands for [os.TempDir]. A stream that
-	// is not a regular file is copied there, because etcd's format can't be read in order.
+	Entry         string            // name of the snapshot in an archive; needed if the archive has several
+	// TempDir is the directory for temporary files. A snapshot that is not a plain, regular file is
+	// copied there, because etcd's format can't be read in order. The default is [os.TempDir], but
+	// [Restore] prefers the disk of the data directory unless TMPDIR is set.
 	TempDir string
 }
 
 // Info describes a snapshot.
 type Info struct {
 	kv.ImageInfo
-	Bytes int64 // size of the snapshot
+	Bytes int64 // size of the plain snapshot
 }
 
 // Describe verifies a snapshot and describes its content. It extracts the snapshot in
-// opt.TempDir, which needs as much space as the snapshot has.
+// opt.TempDir, which needs as much space as the plain snapshot has, or twice that for a copy.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
 	dir, err := os.MkdirTemp(opt.TempDir, tempPrefix)
 	if err != nil {
-		return info, err
+		return info, tempError(err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	err = withVerified(ctx, r, opt, func(d *digest, extract func(dir string) error) (err error) {
@@ -61,53 +66,85 @@ type RestoreOptions struct {
 // snapshot's content. See [muster.Restore].
 func Restore(ctx context.Context, r io.Reader, dir string, opt RestoreOptions) (out muster.Restoration, err error) {
 	founding := kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted, KeepAlarms: true}
+	opt.TempDir = cmp.Or(opt.TempDir, tempDirFor(dir))
 	err = withVerified(ctx, r, opt.Options, func(d *digest, extract func(dir string) error) (err error) {
 		// Nodes found a cluster together only if their Source is equal, in every release. Pebble's
 		// files differ between two restores, but the state depends only on these values.
 		d.sum.Write(d.tail)
 		opt.Node.Source = fmt.Sprintf("%x %d %t", d.sum.Sum(nil), opt.BumpRevision, opt.MarkCompacted)
+		_, missing := os.Lstat(dir)
+		var extractErr error
 		out, err = muster.Restore(dir, opt.Node, func(image string) (uint64, error) {
-			if err := extract(image); err != nil {
-				return 0, err
+			if extractErr = extract(image); extractErr != nil {
+				return 0, extractErr
 			}
 			return kv.PrepareFounding(vfs.Default, image, founding)
 		})
+		if extractErr != nil && errors.Is(missing, fs.ErrNotExist) {
+			removeUnused(dir)
+		}
 		return err
 	})
 	return out, err
 }
 
-const tempPrefix = "muster-snapshot-"
+// removeUnused removes the data directory of a failed restore, if only its lock file is left in it.
+func removeUnused(dir string) {
+	if left, err := os.ReadDir(dir); err == nil && len(left) == 1 && os.Remove(filepath.Join(dir, left[0].Name())) == nil {
+		_ = os.Remove(dir) // an empty directory does no harm
+	}
+}
 
 // withVerified verifies the snapshot in r, and then calls use. Until use returns, extract
 // converts the snapshot to the files of a store in an empty directory.
-func withVerified(ctx context.Context, r io.Reader, opt Options, use func(*digest, func(string) error) error) (err error) {
-	in := r
-	file, ok := r.(*os.File)
-	if !ok || !canReopen(file) {
-		if file, err = os.CreateTemp(opt.TempDir, tempPrefix); err != nil {
-			return err
+func withVerified(ctx context.Context, r io.Reader, opt Options, use func(*digest, func(string) error) error) error {
+	var d *digest
+	var temp *tempFile
+	plain := reopenable(r)
+	err := unpack(ctx, r, opt, func(snapshot io.Reader, size int64) (err error) {
+		if !isSnapshot(plain) {
+			if temp, err = createTemp(opt.TempDir, size); err != nil {
+				return err
+			}
+			snapshot = io.TeeReader(snapshot, temp)
 		}
-		defer func() { err = errors.Join(err, file.Close(), os.Remove(file.Name())) }()
-		in = io.TeeReader(r, &syncingWriter{file: file})
+		d, err = scan(ctx, snapshot, opt.SkipHashCheck)
+		return err
+	})
+	if temp != nil {
+		defer temp.Close()
 	}
-	d, err := scan(ctx, in, opt.SkipHashCheck)
 	if err != nil {
 		return withName(r, err)
 	}
 	return use(d, func(dir string) error {
-		if !d.oldFormat {
-			return withName(r, kv.Import(ctx, file.Name(), dir, opt.Progress))
+		if temp != nil {
+			return withName(r, d.extract(ctx, temp.path, dir, opt.Progress))
 		}
-		_, err := backup.Extract(contextReader{ctx, io.NewSectionReader(file, 0, d.size)}, vfs.Default, dir)
-		return withName(r, err)
+		return withName(r, d.extract(ctx, plain.Name(), dir, opt.Progress))
 	})
 }
 
-// canReopen reports whether opening f by its name gives the same bytes as reading f.
-func canReopen(f *os.File) bool {
-	at, seekErr := f.Seek(0, io.SeekCurrent)
-	opened, openedErr := f.Stat()
-	named, namedErr := os.Stat(f.Name())
-	return cmp.Or(seekErr, openedErr, namedErr) == nil && at == 0 && opened.Mode().IsRegular() && os.SameFile(opened, named)
+// isSnapshot reports whether f is a plain snapshot. f may be nil.
+func isSnapshot(f *os.File) bool {
+	start := make([]byte, blockLen)
+	n, _ := f.ReadAt(start, 0) // after an error, n is too small for a snapshot
+	return detect(start[:n]) == formatSnapshot
+}
+
+// extract converts the plain snapshot at path, which d describes, to the files of a store in dir.
+func (d *digest) extract(ctx context.Context, path, dir string, progress func(percent int)) error {
+	if !d.oldFormat {
+		return kv.Import(ctx, path, dir, progress)
+	}
+	if err := fsys.CheckSpace(dir, d.size); err != nil {
+		return err
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = backup.Extract(contextReader{ctx, io.NewSectionReader(f, 0, d.size)}, vfs.Default, dir)
+	return err
 }

@@ -3,7 +3,8 @@
 //
 // A snapshot is a database in etcd's format (package etcdsnap) or in the format of release
 // 0.1.0 (package backup), followed by its SHA-256. [Save] writes the first format, and the
-// other functions read both.
+// other functions read both. They also find a snapshot in compressed data (gzip, zstd, bzip2) and
+// in an archive (tar, zip), which they recognise by content.
 //
 // Memory use does not depend on the number of keys. When its context ends, a function removes
 // its temporary files and returns the context's error. It can't interrupt a blocked Read or

@@ -17,9 +17,15 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
+
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
 
 func must(t *testing.T, err error) {
 	t.Helper()

@@ -17,13 +17,15 @@ import (
 
 // ErrNoChecksum means that a snapshot ends with its database.
 var ErrNoChecksum = errors.New("the file does not end with a checksum: it is incomplete, " +
-	"or it was copied from etcd's data directory and needs `muster restore --skip-hash-check`")
+	"or it was copied from etcd's data directory and needs --skip-hash-check")
 
-// Verify reads a whole snapshot and verifies its checksums. The errors are [ErrNoChecksum],
+// Verify reads a whole snapshot and verifies its checksums. The errors include [ErrNoChecksum],
 // [etcdsnap.ErrDamaged], [etcdsnap.ErrForeign], and those of ctx and r.
 func Verify(ctx context.Context, r io.Reader) error {
-	_, err := scan(ctx, r, false)
-	return withName(r, err)
+	return withName(r, unpack(ctx, r, Options{}, func(snapshot io.Reader, _ int64) error {
+		_, err := scan(ctx, snapshot, false)
+		return err
+	}))
 }
 
 // withName adds the name of r to err, if r is a file.
@@ -51,7 +53,7 @@ func (d *digest) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// scan reads r to its end, and verifies its checksums.
+// scan reads a plain snapshot to its end, and verifies its checksums.
 func scan(ctx context.Context, r io.Reader, skipHashCheck bool) (*digest, error) {
 	d := &digest{sum: sha256.New()}
 	in := bufio.NewReaderSize(io.TeeReader(contextReader{ctx, r}, d), bufferSize)

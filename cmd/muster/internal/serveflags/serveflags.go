@@ -331,6 +331,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 // SetRootPassword sets [server.Auth.RootPassword], which has no flag.
 func (f *Flags) SetRootPassword(password string) { f.server.Auth.RootPassword = password }
 
+// HasName reports whether the node's name was set.
+func (f *Flags) HasName() bool { return f.server.Node.Name != "" }
+
 // Defaults replaces an empty name by the host name, and an empty dataDir by NAME.muster.
 func Defaults(name, dataDir string) (string, string, error) {
 	if name == "" {

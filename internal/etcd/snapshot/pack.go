@@ -1,0 +1,86 @@
+package snapshot
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"compress/gzip"
+	"io"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+)
+
+// packing says how a snapshot is stored in a file. The zero value stands for the plain snapshot.
+type packing struct {
+	compression format // gzip, zstd or ""
+	archive     format // tar, zip or ""
+	entry       string // name of the snapshot in the archive
+}
+
+// extensions maps the extensions of file names to what they promise.
+var extensions = map[string]packing{
+	".gz":   {compression: formatGzip},
+	".gzip": {compression: formatGzip},
+	".zst":  {compression: formatZstd},
+	".zstd": {compression: formatZstd},
+	".tgz":  {compression: formatGzip, archive: formatTar},
+	".tzst": {compression: formatZstd, archive: formatTar},
+	".tar":  {archive: formatTar},
+	".zip":  {archive: formatZip},
+}
+
+// packingOf returns the packing that the name of a file promises.
+func packingOf(name string) packing {
+	cut := func() packing {
+		ext := filepath.Ext(name)
+		name = strings.TrimSuffix(name, ext)
+		return extensions[strings.ToLower(ext)]
+	}
+	p := cut()
+	if p.archive == "" && p.compression != "" && strings.EqualFold(filepath.Ext(name), ".tar") {
+		p.archive = cut().archive
+	}
+	if p.entry = filepath.Base(name); p.entry == "." || strings.HasSuffix(name, "/") {
+		p.entry = "snapshot.db"
+	}
+	return p
+}
+
+// compresses reports whether the file may be smaller than the snapshot.
+func (p packing) compresses() bool { return p.compression != "" || p.archive == formatZip }
+
+// write writes a snapshot of the given size to w.
+func (p packing) write(w io.Writer, snapshot io.Reader, size int64) (err error) {
+	var layers []io.Closer // the outermost first
+	switch p.compression {
+	case formatGzip:
+		z := gzip.NewWriter(w)
+		w, layers = z, append(layers, z)
+	case formatZstd:
+		z, err := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
+		if err != nil {
+			return err
+		}
+		w, layers = z, append(layers, z)
+	}
+	switch p.archive {
+	case formatTar:
+		t := tar.NewWriter(w)
+		w, layers = t, append(layers, t)
+		err = t.WriteHeader(&tar.Header{Name: p.entry, Size: size, Mode: 0o600, ModTime: time.Now().Truncate(time.Second)})
+	case formatZip:
+		z, h := zip.NewWriter(w), &zip.FileHeader{Name: p.entry, Method: zip.Deflate, Modified: time.Now()}
+		h.SetMode(0o600)
+		layers = append(layers, z)
+		w, err = z.CreateHeader(h)
+	}
+	if err == nil {
+		_, err = io.Copy(w, snapshot)
+	}
+	for i := len(layers) - 1; i >= 0 && err == nil; i-- {
+		err = layers[i].Close()
+	}
+	return err
+}
