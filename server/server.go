@@ -24,6 +24,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
+	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -188,6 +189,7 @@ func newServer(
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
 	leases := lessor.NewKeeper(lessor.Config{Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log})
+	auth.MayHashTokens = tokenhash.NewSurvey(s.node).AllAccept
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,
 		Version: EtcdVersion, RequestTimeout: cfg.RequestTimeout,

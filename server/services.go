@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
+	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
 )
 
 // listServices returns everything that runs beside the requests of clients. `muster why` shows the
@@ -24,6 +25,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
 		migration.Service(m),
+		tokenhash.Service(),
 		s.tracer.Service(),
 		s.audit.Service(),
 		{Requests: map[byte]muster.RequestHandler{service.AdminRequest: s.admin.Answer}},

@@ -1,12 +1,8 @@
 package process
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/base64"
-	"encoding/json"
-	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -76,40 +72,6 @@ func (s *protectedSource) expectCopied(key string, m *member) {
 		out, _ := muster(s.t, "get", key, "--endpoint", m.client, "--user", "root:"+sourcePassword)
 		return strings.Contains(out, "copied")
 	})
-}
-
-// expectNoSecrets searches content for each secret, as text and in base64.
-func (s *protectedSource) expectNoSecrets(name string, content []byte) {
-	s.t.Helper()
-	for _, secret := range s.secrets {
-		forms := []string{secret}
-		for offset := range 3 { // the encoding depends on where the secret starts
-			encoded := base64.RawStdEncoding.EncodeToString([]byte(secret[offset:]))
-			forms = append(forms, encoded[:len(encoded)/4*4])
-		}
-		for _, form := range forms {
-			if bytes.Contains(content, []byte(form)) {
-				s.t.Errorf("%s contains %q", name, form)
-			}
-		}
-	}
-}
-
-// expectNoSecretsIn searches the data directories, logs and status of the members.
-func (s *protectedSource) expectNoSecretsIn(ms ...*member) {
-	s.t.Helper()
-	for _, m := range ms {
-		filepath.WalkDir(filepath.Dir(m.dir), func(path string, _ fs.DirEntry, _ error) error {
-			content, _ := os.ReadFile(path) // the member may have removed the file
-			s.expectNoSecrets(path, content)
-			return nil
-		})
-		for _, path := range []string{"/v1/status", "/v1/why", "/v1/migration"} {
-			var content json.RawMessage
-			eventually(s.t, path, func() bool { return m.get(path, &content) == nil })
-			s.expectNoSecrets(path, content)
-		}
-	}
 }
 
 func (m *member) keyFile() string { return filepath.Join(m.dir, "migration-keys") }
@@ -183,14 +145,14 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 	ms[0].awaitMigrate(0, "following", source.from()...)
 	ms[0].awaitMigrate(0, "yes, compared", asRoot("finish", "--stop-writes")...)
 
-	source.expectNoSecretsIn(ms...)
+	expectNoSecretsIn(t, source.secrets, ms...)
 	saved := filepath.Join(t.TempDir(), "saved.db")
 	out, code := muster(t, asRoot("snapshot", "save", saved, "--endpoint", ms[0].client)...)
 	content, err := os.ReadFile(saved)
 	if code != 0 || err != nil {
 		t.Fatalf("snapshot save: %s, %v", out, err)
 	}
-	source.expectNoSecrets(saved, content)
+	expectNoSecrets(t, source.secrets, saved, content)
 
 	awaitKeyFiles(t, true, ms...)
 	voters(t, ms[0], 3)

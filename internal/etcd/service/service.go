@@ -29,6 +29,7 @@ const (
 	LeaseRequest        = 'L'
 	MigrationRequest    = 'm'
 	MigrationKeyRequest = 'M'
+	TokenHashRequest    = '#'
 	TraceRequest        = 't'
 )
 

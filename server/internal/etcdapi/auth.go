@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -89,10 +90,18 @@ func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.Authenti
 		}
 		return &pb.AuthenticateResponse{Header: s.header(), Token: token}, nil
 	}
+	secret := rand.Text()
+	r := &pb.InternalAuthenticateRequest{Name: c.Name, SimpleToken: secret}
+	if may := s.cfg.Auth.MayHashTokens; may == nil || may() {
+		r.SimpleToken = hashSecret(secret)
+	}
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	r := &pb.InternalAuthenticateRequest{Name: c.Name, SimpleToken: rand.Text()}
-	return writeAs[*pb.AuthenticateResponse](ctx, s.Server, c, proto.Message(r), kv.EncodeAuth)
+	resp, err := writeAs[*pb.AuthenticateResponse](ctx, s.Server, c, proto.Message(r), kv.EncodeAuth)
+	if err == nil {
+		resp.Token = secret + strings.TrimPrefix(resp.GetToken(), r.GetSimpleToken())
+	}
+	return resp, err
 }
 
 func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {

@@ -19,6 +19,9 @@ import (
 type Authentication struct {
 	Tokens *Tokens // simple tokens; nil if JWT is set
 	JWT    *JWT    // signed tokens
+	// MayHashTokens reports whether all members accept a simple token of which the log has
+	// only a hash. If it is nil, they do.
+	MayHashTokens func() bool
 	// BcryptCost is the bcrypt cost of new passwords, from 4 to 31. The default
 	// is 10, as in etcd.
 	BcryptCost int

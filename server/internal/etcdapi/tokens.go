@@ -1,6 +1,8 @@
 package etcdapi
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"maps"
 	"strconv"
 	"strings"
@@ -20,6 +22,10 @@ var _ kv.Tokens = (*Tokens)(nil)
 // expires a token by itself if no request to this member uses it. After a restart,
 // a member knows no tokens, and clients authenticate again. All methods may be
 // called concurrently.
+//
+// A client's token is a random secret, a dot and a log index. In the log, and in
+// Grant, the secret is replaced by its hash, unless a member of an earlier release
+// must accept the token.
 type Tokens struct {
 	ttl time.Duration
 
@@ -71,9 +77,19 @@ func (t *Tokens) ForgetAll() {
 
 // user returns the user of a token, and extends the token's lifetime.
 func (t *Tokens) user(text string) (string, bool) {
+	secret, index, _ := strings.Cut(text, ".")
+	if strings.HasPrefix(secret, hashPrefix) { // whoever reads the log knows this text
+		return "", false
+	}
+	hashed := hashSecret(secret) + "." + index
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	tok, ok := t.byText[text]
+	tok, ok := t.byText[hashed]
+	if ok {
+		text = hashed
+	} else {
+		tok, ok = t.byText[text]
+	}
 	now := time.Now()
 	if !ok || now.After(tok.expires) {
 		return "", false
@@ -89,4 +105,13 @@ func indexOf(text string) (index uint64, ok bool) {
 	_, after, found := strings.Cut(text, ".")
 	index, err := strconv.ParseUint(after, 10, 64)
 	return index, found && err == nil
+}
+
+// hashPrefix marks the hash of a secret. No secret begins with it.
+const hashPrefix = "sha256:"
+
+// hashSecret returns the text that stands for the secret of a token in the log.
+func hashSecret(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return hashPrefix + hex.EncodeToString(sum[:])
 }
