@@ -22,6 +22,7 @@ var attachedPrefix = append([]byte{attachedRequest}, "/v1/"...)
 type Routes struct {
 	events  Recorder
 	peerTLS bool
+	cfg     muster.Config           // as Attach has got it
 	handler atomic.Pointer[Handler] // responds to other members; nil until the node is known
 }
 
@@ -33,7 +34,7 @@ type Routes struct {
 // that, so they need no ClientAdvertise.
 func Attach(cfg *muster.Config) *Routes {
 	tls := cfg.PeerTLS
-	r := &Routes{peerTLS: tls.CertFile != "" || tls.Source != nil || tls.Auto}
+	r := &Routes{peerTLS: tls.CertFile != "" || tls.Source != nil || tls.Auto || cfg.Token != "", cfg: *cfg}
 	onEvent, answer := cfg.OnEvent, cfg.Answer
 	cfg.OnEvent = func(e event.Event) {
 		r.events.Add(e)
@@ -73,8 +74,8 @@ func (r *Routes) ReadOnly(node *muster.Node) http.Handler {
 }
 
 // ReadWrite is like [Routes.ReadOnly], but its handler also accepts the POST requests that change the
-// cluster, except from pages of other web sites. Whoever reaches the handler can remove members. So put
-// authentication in front of it, or serve it at an address that only operators reach.
+// cluster, except from pages of other web sites. Whoever reaches the handler can remove members, and add
+// tokens with which nodes join. So put authentication in front of it, or serve it at an address that only operators reach.
 func (r *Routes) ReadWrite(node *muster.Node) http.Handler {
 	protection := http.NewCrossOriginProtection()
 	protection.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -89,6 +90,8 @@ func (r *Routes) newHandler(node *muster.Node) http.Handler {
 		Events:      &r.events,
 		PeerTLS:     r.peerTLS,
 		RequestType: attachedRequest,
+		Authority:   node.Authority(),
+		Protection:  func() Protection { return Protection{Peers: PeerProtection(r.cfg, node.Authority())} },
 		Disk: func() DiskUsage {
 			free, total, err := node.DiskSpace()
 			if err != nil {

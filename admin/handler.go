@@ -41,6 +41,11 @@ type Config struct {
 	Disk    func() DiskUsage // measures this member for /v1/disk; default: all figures are 0
 	PeerTLS bool             // members speak TLS, so the URL of an approved node begins with https
 
+	// Authority is the result of [muster.Node.Authority]. Without it, the routes under /v1/trust are refused.
+	Authority *muster.Authority
+	// Protection describes this member's ports for the status of the cluster. Default: they are unknown.
+	Protection func() Protection
+
 	// RequestType is the type of the requests that the members' handlers send each other. Register
 	// [Handler.Answer] for it in the node's [muster.RequestMux], as the example of [NewHandler] does.
 	RequestType byte
@@ -78,6 +83,12 @@ func NewHandler(cfg Config) *Handler {
 	h.Handle("POST /v1/leave", h.leave)
 	h.Handle("POST /v1/transfer", h.transfer)
 	h.Handle("POST /v1/abandon-genesis", h.abandonGenesis)
+	h.Handle("GET /v1/trust", h.withAuthority(trust))
+	h.Handle("POST /v1/trust/certificates", h.withAuthority(issue))
+	h.Handle("POST /v1/trust/tokens", h.withAuthority(addToken))
+	h.Handle("POST /v1/trust/tokens/{id}/revoke", h.withAuthority(revokeToken))
+	h.Handle("POST /v1/trust/rotate", h.withAuthority(rotate))
+	h.Handle("POST /v1/trust/retire", h.withAuthority(retire))
 	return h
 }
 

@@ -31,7 +31,7 @@ func (h *Handler) Answer(ctx context.Context, _ cluster.NodeID, request []byte) 
 	var response peerResponse[any]
 	switch u.Path {
 	case "/v1/status":
-		response.Body = h.node.Status()
+		response.Body = memberStatus{*h.node.Status(), h.protection()}
 	case "/v1/disk":
 		response.Body = h.ownDisk()
 	case "/v1/plan":

@@ -22,6 +22,8 @@ type ClusterStatus struct {
 
 	Generation uint64 `json:"generation,omitempty"` // how often the cluster was re-formed
 	Paused     string `json:"paused,omitempty"`     // why the membership is not changed automatically; empty: it is
+
+	Protection Protection `json:"protection,omitzero"` // of all members
 }
 
 // MemberLine is one member in a [ClusterStatus].
@@ -52,6 +54,14 @@ type MemberLine struct {
 
 	// Inactive is for how many milliseconds the leader has seen no response or no progress.
 	Inactive int64 `json:"inactive_ms,omitempty"`
+
+	Protection Protection `json:"protection,omitzero"` // zero if the member does not report it
+}
+
+// memberStatus is what a member tells the others about itself.
+type memberStatus struct {
+	cluster.Status
+	Protection Protection `json:"protection,omitzero"`
 }
 
 // Status returns what the node knows about itself and the cluster.
@@ -78,13 +88,13 @@ func leads(st *cluster.Status) bool { return st.Leader != 0 && st.Leader == st.S
 func (h *Handler) ClusterStatus(ctx context.Context) ClusterStatus {
 	st := h.node.Status()
 	views, errs := askAll(ctx, h, st, "/v1/status",
-		func() cluster.Status { return *st }, func(v cluster.Status) cluster.NodeID { return v.Self.ID })
+		func() memberStatus { return memberStatus{*st, h.protection()} }, func(v memberStatus) cluster.NodeID { return v.Self.ID })
 	return merge(st, views, errs)
 }
 
 // merge combines this member's status st with the status of each member. views and
 // errs are in the order of st.Members; a view is valid if its error is nil.
-func merge(st *cluster.Status, views []cluster.Status, errs []error) ClusterStatus {
+func merge(st *cluster.Status, views []memberStatus, errs []error) ClusterStatus {
 	out := ClusterStatus{
 		Cluster: st.Cluster, ClusterID: st.ClusterID, Leader: st.Leader, Term: st.Term,
 		Joint: st.Joint, From: st.Self.ID, Stage: st.Stage, Members: []MemberLine{}, Generation: st.Generation,
@@ -92,7 +102,7 @@ func merge(st *cluster.Status, views []cluster.Status, errs []error) ClusterStat
 	}
 	leader := st // the status that has Match and Progress
 	for i := range views {
-		if v := &views[i]; errs[i] == nil && leads(v) && v.Term >= out.Term {
+		if v := &views[i].Status; errs[i] == nil && leads(v) && v.Term >= out.Term {
 			leader = v
 			out.Leader, out.Term = v.Leader, v.Term
 		}
@@ -111,6 +121,7 @@ func merge(st *cluster.Status, views []cluster.Status, errs []error) ClusterStat
 		}
 		if v := &views[i]; errs[i] == nil {
 			line.Term, line.Committed, line.Applied, line.First, line.LogBytes = v.Term, v.Committed, v.Applied, v.First, v.LogBytes
+			line.Protection = v.Protection
 			own, _ := v.Member(m.ID)
 			line.DiskStalled, line.ApplyStalled = max(line.DiskStalled, own.DiskStalled), max(line.ApplyStalled, own.ApplyStalled)
 		} else {
@@ -118,5 +129,7 @@ func merge(st *cluster.Status, views []cluster.Status, errs []error) ClusterStat
 		}
 		out.Members = append(out.Members, line)
 	}
+	out.Protection.Clients = summarize(out.Members, func(p Protection) PortProtection { return p.Clients })
+	out.Protection.Peers = summarize(out.Members, func(p Protection) PortProtection { return p.Peers })
 	return out
 }

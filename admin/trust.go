@@ -1,0 +1,181 @@
+package admin
+
+import (
+	"context"
+	"crypto"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/pki"
+)
+
+// Trust is the response to GET /v1/trust: the authorities and the tokens of a cluster that uses a token.
+type Trust struct {
+	Authorities []Authority     `json:"authorities"` // newest first; two between a rotation and a retirement
+	Tokens      []pki.TokenInfo `json:"tokens"`      // oldest first
+}
+
+// Authority is a certificate authority of the cluster.
+type Authority struct {
+	Name        string `json:"name"`        // the common name, which certificates show as their issuer
+	Fingerprint string `json:"fingerprint"` // the SHA-256 hash of the certificate, in hexadecimal
+	Certificate string `json:"certificate"` // PEM
+}
+
+// CA returns the certificates of all authorities in PEM. Clients verify members with them.
+func (t Trust) CA() (certificates string) {
+	for _, a := range t.Authorities {
+		certificates += a.Certificate
+	}
+	return certificates
+}
+
+// CertificateRequest is the body of POST /v1/trust/certificates.
+type CertificateRequest struct {
+	User      string        `json:"user"`
+	PublicKey string        `json:"public_key"` // PEM, of the type PUBLIC KEY
+	TTL       time.Duration `json:"ttl_ns"`
+}
+
+// Certificate is the response to POST /v1/trust/certificates.
+type Certificate struct {
+	Certificate string    `json:"certificate"` // the chain in PEM
+	CA          string    `json:"cacert"`      // see [Trust.CA]
+	Expires     time.Time `json:"expires"`
+}
+
+// newToken is the body of POST /v1/trust/tokens.
+type newToken struct {
+	Token string `json:"token"`
+}
+
+var errNoToken = fmt.Errorf("%w: this member was started without a token, so the cluster issues no certificates; "+
+	"to change that, restart the members one at a time with the token that `muster token new` prints", muster.ErrRefused)
+
+// withAuthority returns a handler that refuses requests on a node without a token, and otherwise calls f.
+func (h *Handler) withAuthority(f func(context.Context, *http.Request, *muster.Authority) (any, error)) Func {
+	return func(ctx context.Context, r *http.Request) (any, error) {
+		if h.cfg.Authority == nil {
+			return nil, errNoToken
+		}
+		return f(ctx, r, h.cfg.Authority)
+	}
+}
+
+// Trust returns the authorities and the tokens. It needs a quorum. See [muster.Authority.Sync].
+func (c *Client) Trust(ctx context.Context) (Trust, error) { return Get[Trust](ctx, c, "/v1/trust") }
+
+func trust(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+	t, err := a.Sync(ctx)
+	return describeTrust(t), err
+}
+
+func describeTrust(t pki.Trust) Trust {
+	out := Trust{Authorities: []Authority{}, Tokens: append([]pki.TokenInfo{}, t.Tokens...)}
+	for _, c := range t.Authorities {
+		sum := sha256.Sum256(c.Raw)
+		out.Authorities = append(out.Authorities, Authority{
+			Fingerprint: hex.EncodeToString(sum[:]),
+			Name:        c.Subject.CommonName,
+			Certificate: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})),
+		})
+	}
+	return out
+}
+
+// Issue returns a client certificate for a user. See [muster.Authority.Issue].
+func (c *Client) Issue(ctx context.Context, user string, key crypto.PublicKey, ttl time.Duration) (issued Certificate, err error) {
+	der, err := x509.MarshalPKIXPublicKey(key)
+	if err != nil {
+		return issued, err
+	}
+	body, err := json.Marshal(CertificateRequest{user, string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})), ttl})
+	if err != nil {
+		return issued, err
+	}
+	err = c.send(ctx, http.MethodPost, "/v1/trust/certificates", body, &issued)
+	return issued, err
+}
+
+func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+	var req CertificateRequest
+	if err := ReadJSON(r, &req); err != nil {
+		return nil, err
+	}
+	block, _ := pem.Decode([]byte(req.PublicKey))
+	if block == nil || req.User == "" || req.TTL <= 0 {
+		return nil, fmt.Errorf("%w: want a JSON object with user, public_key in PEM, and a positive ttl_ns", muster.ErrConfig)
+	}
+	key, err := x509.ParsePKIXPublicKey(block.Bytes)
+	if err != nil {
+		return nil, fmt.Errorf("%w: public_key is not a public key, as `openssl pkey -pubout` prints it", muster.ErrConfig)
+	}
+	chain, err := a.Issue(ctx, req.User, key, req.TTL)
+	if err != nil {
+		return nil, fmt.Errorf("issue a certificate: %w", err)
+	}
+	block, _ = pem.Decode(chain)
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, err
+	}
+	return Certificate{Certificate: string(chain), CA: describeTrust(a.Trust()).CA(), Expires: leaf.NotAfter}, nil
+}
+
+// AddToken makes the cluster accept another token. See [muster.Authority.AddToken].
+func (c *Client) AddToken(ctx context.Context, token string) (Done, error) {
+	return c.Post(ctx, "/v1/trust/tokens", newToken{token})
+}
+
+func addToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+	var req newToken
+	if err := ReadJSON(r, &req); err != nil {
+		return nil, err
+	}
+	info, err := muster.ParseToken(req.Token)
+	if err != nil {
+		return nil, err
+	}
+	return Done{Done: "the token " + info.ID + " was added"}, a.AddToken(ctx, req.Token)
+}
+
+// RevokeToken makes the cluster refuse the token with this ID. See [muster.Authority.RevokeToken].
+func (c *Client) RevokeToken(ctx context.Context, id string) (Done, error) {
+	return c.Post(ctx, "/v1/trust/tokens/"+url.PathEscape(id)+"/revoke", nil)
+}
+
+func revokeToken(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {
+	return Done{Done: "the token " + r.PathValue("id") + " was revoked"}, a.RevokeToken(ctx, r.PathValue("id"))
+}
+
+// Rotate creates a new authority, and keeps the old one trusted. See [muster.Authority.Rotate].
+func (c *Client) Rotate(ctx context.Context) (Done, error) {
+	return c.Post(ctx, "/v1/trust/rotate", nil)
+}
+
+func rotate(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+	if t, err := a.Sync(ctx); err != nil || len(t.Authorities) > 1 {
+		return Done{Done: "nothing was changed: there is a new authority already, and the old one is not retired yet"}, err
+	}
+	return Done{Done: "a new authority signs all certificates from now on; the old one is trusted until it is retired"}, a.Rotate(ctx)
+}
+
+// Retire ends the trust in the old authority. See [muster.Authority.Retire].
+func (c *Client) Retire(ctx context.Context) (Done, error) {
+	return c.Post(ctx, "/v1/trust/retire", nil)
+}
+
+func retire(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+	if t, err := a.Sync(ctx); err != nil || len(t.Authorities) < 2 {
+		return Done{Done: "nothing was changed: there is no old authority"}, err
+	}
+	return Done{Done: "the old authority was retired"}, a.Retire(ctx)
+}
