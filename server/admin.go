@@ -26,6 +26,8 @@ func (s *Server) newAdmin(network address.Network) *admin.Handler {
 		Events:      &s.callbacks.events,
 		Disk:        s.diskUsage,
 		PeerTLS:     s.cfg.peerScheme() == "https",
+		Authority:   s.authority,
+		Protection:  s.protection,
 		RequestType: service.AdminRequest,
 		PeerTimeout: peerTimeout,
 		Fallback:    func(m cluster.Member) (*admin.Client, error) { return s.clientOf(m, network) },

@@ -27,8 +27,8 @@ type Config struct {
 	Node muster.Config
 
 	// Listen is the address for clients, host:port. Several addresses are separated by
-	// commas. An address that begins with http:// speaks plain text even if TLS is
-	// configured. An address that begins with unix:// or unixs:// is the file name of a
+	// commas. An address that begins with http:// speaks plain text even with TLS or
+	// Node.Token. An address that begins with unix:// or unixs:// is the file name of a
 	// Unix socket, without or with TLS. Default: 127.0.0.1:2379.
 	Listen string
 	// NoClientPort runs the server without Listen and Advertise. Only clients in this process
@@ -40,6 +40,10 @@ type Config struct {
 	// actual port if Listen has port 0.
 	Advertise string
 	// TLS configures TLS for clients. Default: plain text.
+	//
+	// With Node.Token and no certificate in TLS, the port gets its certificate from the cluster. A client
+	// then needs a certificate of the cluster or, while authentication is enabled, a user's password. That
+	// also applies to GRPCServices and HTTPHandlers, but not to the health checks and ListenMetrics.
 	TLS TLS
 	// GRPC configures the gRPC server.
 	GRPC GRPC
@@ -121,10 +125,12 @@ type HTTP struct {
 	Profiles bool
 	// CORS lists the web sites (origins) whose pages may read and change keys; "*"
 	// stands for all web sites. No page may send requests to /v1/ and /debug/. Default:
-	// none.
+	// none. With Node.Token, pages of other web sites can send no request at all, and "*"
+	// does not include pages that use the browser's client certificate.
 	CORS []string
 	// HostWhitelist lists the host names that HTTP requests in plain text may be sent
-	// to. Default: any.
+	// to. Default: any; but with Node.Token, browsers may use only IP addresses, the names
+	// of the member's addresses and machine, and TLS.Names.
 	HostWhitelist []string
 }
 
@@ -279,6 +285,9 @@ func (c Config) validate() error {
 	clients, _, err := c.endpoints()
 	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), err); err != nil {
 		return err
+	}
+	if len(c.TLS.Names) > 0 && c.Node.Token == "" && !c.TLS.Auto {
+		return invalid("--tls-names is for a certificate that muster creates: give --token-file or --auto-tls")
 	}
 	if c.NoClientPort {
 		if c.Listen != "" || c.Advertise != "" || len(c.HTTPHandlers) > 0 {

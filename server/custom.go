@@ -105,15 +105,15 @@ func (c *custom) hasMethod(method string) bool {
 }
 
 // withCustomRoutes returns a handler that passes the server's own paths to builtin, and all others to the
-// program's handlers. checkHost responds and returns false if a request is for a host that is not allowed.
-func (s *port) withCustomRoutes(builtin http.Handler, checkHost func(http.ResponseWriter, *http.Request) bool) http.Handler {
+// program's handlers. admit responds and returns false if a request to these is not allowed.
+func (s *port) withCustomRoutes(builtin http.Handler, admit func(http.ResponseWriter, *http.Request) bool) http.Handler {
 	if s.custom.routes == nil {
 		return builtin
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.custom.isBuiltinPath(r.URL.Path) {
 			builtin.ServeHTTP(w, r)
-		} else if checkHost(w, r) {
+		} else if admit(w, r) {
 			s.custom.inFlight.Add(1)
 			defer s.custom.inFlight.Add(-1)
 			s.custom.routes.ServeHTTP(w, r)

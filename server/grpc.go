@@ -58,7 +58,8 @@ func (s *Server) newGRPC() *grpc.Server {
 	if len(s.custom.services) > 0 {
 		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
 	}
-	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), s.audit.Around(s.api.Options()), counting, []grpc.ServerOption{
+	checks := s.audit.Around(slices.Concat(s.gate.Options(), s.api.Options()))
+	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{

@@ -8,7 +8,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"os"
 	"runtime"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/version"
@@ -151,8 +153,8 @@ func (s *Server) routes(metrics http.Handler) http.Handler {
 }
 
 // serveGateway serves the JSON API. As in etcd, it refuses client certificates with a
-// common name while authentication is enabled: the gateway can't forward the name, so the
-// request would not run as that user.
+// common name while authentication is enabled, because the request would not run as that
+// user. Only certificates that the cluster has issued stand for their user here.
 func (s *Server) serveGateway(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.TLS.ClientAuth && s.store.Auth().Enabled() && r.TLS != nil {
 		for _, chain := range r.TLS.VerifiedChains {
@@ -174,7 +176,7 @@ func (s *Server) addProfiles(mux *http.ServeMux) {
 		runtime.SetMutexProfileFraction(5) // as in etcd
 	}
 	for name, h := range map[string]http.HandlerFunc{
-		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+		"": pprof.Index, "cmdline": s.serveCommandLine, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 	} {
 		mux.HandleFunc(path+name, func(w http.ResponseWriter, r *http.Request) {
 			ctx, cancel := context.WithCancel(r.Context())
@@ -186,12 +188,23 @@ func (s *Server) addProfiles(mux *http.ServeMux) {
 	s.log.Info("serving profiles of this process", "path", path)
 }
 
+// serveCommandLine is like [pprof.Cmdline], but leaves out the token.
+func (s *Server) serveCommandLine(w http.ResponseWriter, _ *http.Request) {
+	line := strings.Join(os.Args, "\x00")
+	if token := strings.TrimSpace(s.cfg.Node.Token); token != "" {
+		line = strings.ReplaceAll(line, token, "TOKEN")
+	}
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = io.WriteString(w, line) // it fails when the client has disconnected
+}
+
 // rootOnly lets only root send requests that change the cluster while authentication
-// is enabled. Other requests under /v1/ stay open to everybody, like etcd's /health:
+// is enabled, and read its tokens. Other requests under /v1/ stay open to everybody, like etcd's /health:
 // they show no keys, and help to find faults.
 func (s *Server) rootOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead || r.URL.Path == "/v1/trust" {
 			s.inFlight.Add(1)
 			defer s.inFlight.Add(-1)
 			if err := s.api.AdmitHTTP(r); err != nil {
@@ -220,7 +233,7 @@ func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
 		e.Code, e.Message, code = admin.CodeOverloaded, st.Message(), http.StatusTooManyRequests
 	default:
 		e.Code = admin.CodePermissionDenied
-		e.Message = st.Message() + ": only root may change the cluster while authentication is enabled"
+		e.Message = st.Message() + ": only root may change the cluster or see its tokens while authentication is enabled"
 	}
 	admin.WriteJSON(w, code, e)
 }

@@ -17,7 +17,7 @@ func (c *Config) confidential(store *kv.Store) bool {
 
 // peerScheme returns the scheme of the members' peer URLs.
 func (c *Config) peerScheme() string {
-	if p := c.Node.PeerTLS; p.CertFile != "" || p.Auto || p.Source != nil {
+	if p := c.Node.PeerTLS; p.CertFile != "" || p.Auto || p.Source != nil || c.Node.Token != "" {
 		return "https"
 	}
 	return "http"
@@ -29,7 +29,7 @@ func (c *Config) peerScheme() string {
 func peerPortWarning(n muster.Config) string {
 	const risk = ": whoever reaches the peer port can pose as a member. Use --join-token-file to prevent that"
 	switch {
-	case n.JoinToken != "":
+	case n.JoinToken != "", n.Token != "":
 	case n.PeerTLS.Auto:
 		return "connections between members are encrypted, but not authenticated (--peer-auto-tls)" + risk
 	case n.PeerTLS.SystemRoots:

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -37,7 +39,7 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 		if a = strings.TrimSpace(a); a == "" && strings.Trim(list, ", ") != "" {
 			continue
 		}
-		e := &endpoint{tls: c.TLS.on()}
+		e := &endpoint{tls: c.TLS.on() || c.clusterTLS()}
 		scheme, file, ok := strings.Cut(a, "://")
 		if ok {
 			switch strings.ToLower(scheme) {
@@ -49,9 +51,9 @@ func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
 				e.unix = true
 				fallthrough
 			case "https":
-				if !c.TLS.on() {
+				if !e.tls {
 					return nil, invalid("%s %s: there is no certificate to speak TLS with; "+
-						"give --tls-cert and --tls-key, or --auto-tls", what, a)
+						"give --token-file, --tls-cert and --tls-key, or --auto-tls", what, a)
 				}
 			default:
 				return nil, invalid("%s %q: want host:port, or a URL that starts with http://, https://, "+
@@ -153,17 +155,23 @@ func (c Config) advertised(clients []*endpoint) string {
 
 // enableTLS wraps the listener of each endpoint that is configured for TLS. With
 // TLS.Auto, it first creates a certificate in the data directory, which the node must
-// have created.
-func (c *Config) enableTLS(clients, metrics []*endpoint, advertised string) (err error) {
+// have created. authority is nil without a token.
+func (c *Config) enableTLS(authority *muster.Authority, clients, metrics []*endpoint, advertised string) (err error) {
 	if c.TLS.Auto {
-		c.TLS.CertFile, c.TLS.KeyFile, err = autoTLS(c.Node.DataDir, hosts(clients, advertised), time.Now())
+		c.TLS.CertFile, c.TLS.KeyFile, err = autoTLS(c.Node.DataDir, append(hosts(clients, advertised), c.TLS.Names...), time.Now())
 		if err != nil {
 			return err
 		}
 	}
+	config := c.TLS.forServer
+	if settings := c.TLS; c.clusterTLS() {
+		config = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return settings.forClusterServer(authority, hello)
+		}
+	}
 	for _, e := range slices.Concat(clients, metrics) {
 		if e.tls {
-			e.Listener = listener.WithTLS(e.Listener, c.TLS.forServer)
+			e.Listener = listener.WithTLS(e.Listener, config)
 		}
 	}
 	return nil

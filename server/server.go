@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,6 +30,7 @@ import (
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/gate"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/lockapi"
@@ -49,6 +51,7 @@ type member interface {
 	Done() <-chan struct{}
 	Err() error
 	PeerAddr() string
+	Authority() *muster.Authority
 	Traffic() []cluster.Traffic
 	Repairs() (found, repaired uint64)
 	DiskSpace() (free, total int64, err error)
@@ -62,7 +65,9 @@ type Server struct {
 	port
 	cfg       Config
 	node      member
-	library   *muster.Node // node, without metrics and traces
+	library   *muster.Node      // node, without metrics and traces
+	authority *muster.Authority // nil without a token
+	gate      *gate.Gate        // nil unless the cluster issues the certificate of the client port
 	store     *kv.Store
 	callbacks *callbacks
 	tracer    *tracing.Tracer // nil: tracing is off
@@ -94,7 +99,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.TLS.check(); err != nil {
 		return nil, err
 	}
-	auth, err := cfg.Auth.options(cfg.TLS.ClientAuth)
+	auth, err := cfg.Auth.options(cfg.TLS.ClientAuth || cfg.clusterTLS())
 	if err != nil {
 		return nil, err
 	}
@@ -117,6 +122,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	closePorts := func() error { return errors.Join(closeAll(clients), closeAll(monitoring)) }
 	advertised := cfg.advertised(clients)
+	if cfg.Node.Token != "" {
+		cfg.TLS.Names = cfg.clusterHosts(slices.Concat(clients, monitoring), advertised)
+	}
 
 	m := metrics.New(cfg.Metrics == "extensive")
 	store := kv.New(kv.Options{
@@ -135,7 +143,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
 	}
-	if err := cfg.enableTLS(clients, monitoring, advertised); err != nil {
+	if err := cfg.enableTLS(node.Authority(), clients, monitoring, advertised); err != nil {
 		return nil, errors.Join(err, closePorts(), node.Close())
 	}
 	var tracer *tracing.Tracer
@@ -173,7 +181,7 @@ func newServer(
 			log: log, metrics: cb.metrics,
 			local: bufconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
-		cfg: cfg, store: store, callbacks: cb, tracer: tracer,
+		cfg: cfg, authority: node.Authority(), store: store, callbacks: cb, tracer: tracer,
 		done: make(chan struct{}), begun: make(chan struct{}),
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
@@ -196,7 +204,7 @@ func newServer(
 		Auth: auth, Leases: leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
-		CheckData: s.services.CheckData,
+		CheckData: s.services.CheckData, RelayedTLS: s.relayedTLS,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(),
 		Budget:     s.budget, Relay: s.relay, Exempt: added.hasMethod, PasswordAccepted: audit.PasswordAccepted,
@@ -206,10 +214,11 @@ func newServer(
 		space = quota.New(cfg.Limits.QuotaBytes, store)
 		api.Quota = space
 	}
-	s.services.Services = s.listServices(leases, space)
 	s.api = etcdapi.New(api)
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)
 	s.gateway = gateway.New(s.inProcess.Conn, s.api.MaxMessageBytes())
+	s.gate = s.newGate()
+	s.services.Services = s.listServices(leases, space)
 	s.grpc = s.newGRPC()
 	values := s.metrics.Handler(metrics.Source{
 		Node: cb.nodeMetrics.Collector(s.node), Store: store, Quota: cfg.Limits.QuotaBytes,
@@ -217,13 +226,18 @@ func newServer(
 		Gauges: s.services.Gauges, Budget: s.budget, WaitingForPasswords: s.api.WaitingForPasswords, Audit: s.audit,
 		EtcdVersion: EtcdVersion, EtcdClusterVersion: etcdClusterVersion,
 	})
-	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, s.routes(values)) // validate has checked CORS
+	routes := s.gate.Builtin(s.routes(values))
+	web, _ := middleware.NewAccess(cfg.HTTP.CORS, cfg.HTTP.HostWhitelist, routes) // validate has checked CORS
+	if cfg.Node.Token != "" {
+		web.RefuseOtherPages(cfg.TLS.Names, gate.IsPublic)
+	}
+	admit := func(w http.ResponseWriter, r *http.Request) bool { return web.Check(w, r) && s.gate.Admit(w, r) }
 	s.http = s.newHTTP(s.audit.Handler(web, s.api.HTTPContext))
 	if tracer != nil {
 		s.http.Handler = tracing.ForwardHeaders(s.http.Handler)
 	}
-	s.http.Handler = &grpcHandler{s, s.withCustomRoutes(s.http.Handler, web.CheckHost)}
-	s.monitoring = s.newHTTP(s.monitoringRoutes(values))
+	s.http.Handler = &grpcHandler{s, s.withCustomRoutes(s.http.Handler, admit)}
+	s.monitoring = s.newHTTP(web.WithoutOtherPages(s.monitoringRoutes(values)))
 	return s
 }
 

@@ -59,6 +59,8 @@ type fakeNode struct {
 	err    error
 }
 
+func (n *fakeNode) Authority() *muster.Authority { return nil }
+
 func (n *fakeNode) Repairs() (found, repaired uint64) { return 0, 0 }
 
 func (n *fakeNode) DiskSpace() (free, total int64, err error) { return 1 << 30, 4 << 30, nil }

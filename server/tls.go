@@ -27,6 +27,9 @@ type TLS struct {
 	// Source supplies the certificate, the authorities and the revoked certificates from
 	// memory. It replaces Auto and all files, which must not be set.
 	Source pki.Source
+	// Names are further host names and IP addresses by which clients reach this member, such as
+	// those of a load balancer. They are added to the certificate of Auto or of the cluster.
+	Names []string
 
 	// CAFile holds the certificates of the authorities that sign the certificates of
 	// clients and of other members' client ports.
@@ -44,7 +47,7 @@ type TLS struct {
 	CipherSuites           []string // for TLS 1.2, by the names of package tls; default: Go's choice
 }
 
-// on reports whether TLS is configured.
+// on reports whether a certificate is configured.
 func (f TLS) on() bool { return f.CertFile != "" || f.Auto || f.Source != nil }
 
 func (f TLS) port() certs.Port {
@@ -81,6 +84,9 @@ func (f TLS) validate() error {
 	}
 	refuse(!f.ClientAuth && checksClients,
 		"--client-crl-file and --client-cert-allowed-hostname look at clients' certificates: ask for those with --tls-client-auth")
+	for _, name := range f.Names {
+		refuse(!isHost(name), "--tls-names %q: want a host name or an IP address, without a scheme or a port", name)
+	}
 	refuse(loErr != nil, "--tls-min-version %v", loErr)
 	refuse(hiErr != nil, "--tls-max-version %v", hiErr)
 	refuse(hi != 0 && lo > hi, "--tls-min-version %s is above --tls-max-version %s", f.MinVersion, f.MaxVersion)
@@ -136,17 +142,22 @@ func (f TLS) check() error {
 }
 
 // forServer returns the configuration for one connection of a client.
-func (f TLS) forServer() (*tls.Config, error) {
+func (f TLS) forServer(*tls.ClientHelloInfo) (*tls.Config, error) {
 	own, err := f.port().Load(x509.ExtKeyUsageServerAuth)
 	if err != nil {
 		return nil, err
 	}
+	return f.withProtocols(own.ServerConfig(tls.VersionTLS12)), nil
+}
+
+// withProtocols sets the versions, cipher suites and application protocols in c, and returns c.
+func (f TLS) withProtocols(c *tls.Config) *tls.Config {
 	lo, _ := tlsVersion(f.MinVersion) // validate has checked these three
-	c := own.ServerConfig(max(lo, tls.VersionTLS12))
+	c.MinVersion = max(lo, tls.VersionTLS12)
 	c.MaxVersion, _ = tlsVersion(f.MaxVersion)
 	c.CipherSuites, _ = cipherSuites(f.CipherSuites)
 	c.NextProtos = []string{"h2", "http/1.1"} // HTTP/2 if the client offers both
-	return c, nil
+	return c
 }
 
 // forClient returns the configuration for requests to the client port of another member.

@@ -51,6 +51,11 @@ func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
 	if !ok && s.cfg.Auth.ClientCertAuth && len(md.Get("grpcgateway-accept")) == 0 {
 		name = commonName(ctx)
 	}
+	if name == "" && s.cfg.RelayedTLS != nil {
+		if state := s.cfg.RelayedTLS(ctx); state != nil && len(state.VerifiedChains) > 0 {
+			name = state.VerifiedChains[0][0].Subject.CommonName
+		}
+	}
 	if name == "" {
 		return kv.Caller{}, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"log/slog"
 	"math"
 	"sync"
@@ -120,6 +121,10 @@ type Config struct {
 	Budget *budget.Budget
 	// Relay returns the relay that has made the call of a handler's context, or nil. Optional.
 	Relay func(context.Context) Relay
+
+	// RelayedTLS returns the TLS state of the client for which a relay has made a call, if the client's
+	// certificate stands for a user. Otherwise it returns nil. Optional.
+	RelayedTLS func(context.Context) *tls.ConnectionState
 
 	// Exempt reports whether a gRPC method belongs to another service on the same server. Its calls need
 	// no leader and no permission. Optional.

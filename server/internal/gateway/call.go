@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"encoding/base64"
 	"io"
 	"net/http"
@@ -24,6 +25,7 @@ import (
 type Call struct {
 	id     string
 	client budget.Client
+	tls    *tls.ConnectionState
 	ended  context.Context //nolint:containedctx // ends when nothing more is written
 	large  chan largeMessage
 }
@@ -49,6 +51,15 @@ func (g *Gateway) Call(ctx context.Context) *Call {
 	return c
 }
 
+// IsRelayed reports whether the context of a gRPC handler names a call of a gateway. Unlike [Gateway.Call], it
+// does so also after the HTTP request has ended.
+func IsRelayed(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, callKey)) > 0
+}
+
+// TLS returns the state of the HTTP request's connection, or nil if that is plain text.
+func (c *Call) TLS() *tls.ConnectionState { return c.tls }
+
 // Client returns the sender of the HTTP request.
 func (c *Call) Client() budget.Client { return c.client }
 
@@ -71,7 +82,7 @@ type callContextKey struct{}
 func (g *Gateway) serveJSON(w http.ResponseWriter, r *http.Request) {
 	ended, end := context.WithCancel(context.Background())
 	defer end()
-	c := &Call{id: rand.Text(), client: budget.HTTPClient(r), ended: ended, large: make(chan largeMessage, 1)}
+	c := &Call{id: rand.Text(), client: budget.HTTPClient(r), tls: r.TLS, ended: ended, large: make(chan largeMessage, 1)}
 	g.calls.Store(c.id, c)
 	defer g.calls.Delete(c.id)
 	_, webSocket := w.(*messageWriter)

@@ -12,14 +12,14 @@ import (
 // WithTLS returns a listener whose connections speak TLS. The first Read of a
 // connection does the handshake. config returns the configuration for one handshake;
 // it fails if this server's own files can't be used.
-func WithTLS(l net.Listener, config func() (*tls.Config, error)) net.Listener {
+func WithTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
 	return tlsListener{l, &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			if c, ok := hello.Conn.(*offeringConn); ok {
 				c.http1 = slices.Contains(hello.SupportedProtos, "http/1.1")
 			}
-			c, err := config()
+			c, err := config(hello)
 			if err != nil {
 				return nil, &configError{err}
 			}

@@ -18,6 +18,7 @@ type Access struct {
 	origins   []string                    // of web sites; "*" stands for all
 	hosts     []string                    // that plain-text requests may be sent to; "*" or none: all
 	protected *http.CrossOriginProtection // nil: pages of all web sites may send requests
+	pages     *pageRules                  // nil unless RefuseOtherPages was called
 	next      http.Handler
 }
 
@@ -46,11 +47,11 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok { // the path in etcd 3.3
 		r.URL.Path = "/v3/" + rest
 	}
-	if !a.CheckHost(w, r) {
+	if !a.Check(w, r) {
 		return
 	}
 	origin := r.Header.Get("Origin")
-	admin := strings.HasPrefix(r.URL.Path, "/v1/") || strings.HasPrefix(r.URL.Path, "/debug/") || strings.HasPrefix(r.URL.Path, "/console/")
+	admin := isAdmin(r.URL.Path)
 	protected, advice := a.protected, "see --cors"
 	if admin {
 		protected = http.NewCrossOriginProtection() // trusts no web site
@@ -76,6 +77,9 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			allowOrigin(w, "*")
 		} else if slices.Contains(a.origins, origin) {
 			allowOrigin(w, origin)
+			if a.pages != nil {
+				w.Header().Set("Access-Control-Allow-Credentials", "true") // for the client certificate
+			}
 		}
 		if r.Method == http.MethodOptions {
 			w.WriteHeader(http.StatusOK)
@@ -85,14 +89,20 @@ func (a *Access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.next.ServeHTTP(w, r)
 }
 
-// CheckHost reports whether the Host header of a request is allowed. If it is not, CheckHost responds.
-func (a *Access) CheckHost(w http.ResponseWriter, r *http.Request) bool {
+// isAdmin reports whether no page of another web site may use a path, whatever the list of origins says.
+func isAdmin(path string) bool {
+	return strings.HasPrefix(path, "/v1/") || strings.HasPrefix(path, "/debug/") || strings.HasPrefix(path, "/console/")
+}
+
+// Check reports whether the Host header of a request is allowed, and whether the request passes the rules of
+// [Access.RefuseOtherPages]. If not, Check responds.
+func (a *Access) Check(w http.ResponseWriter, r *http.Request) bool {
 	if host := hostOf(r); r.TLS == nil && len(a.hosts) > 0 && !slices.Contains(a.hosts, "*") && !slices.Contains(a.hosts, host) {
 		http.Error(w, fmt.Sprintf("The Host header names %q, which is not in --host-whitelist. The list protects against\n"+
 			"DNS rebinding. Add the name to the list, or use TLS.", host), http.StatusMisdirectedRequest)
 		return false
 	}
-	return true
+	return a.checkPage(w, r)
 }
 
 // fromOtherSite reports whether r is a state-changing request from an origin that p

@@ -9,7 +9,7 @@
 const tokenItem = "muster-token";
 const timeoutMs = 60_000;
 
-class RequestError extends Error {
+export class RequestError extends Error {
   /**
    * @param {number} status
    * @param {string} message
@@ -39,17 +39,25 @@ export const isConflict = (error) => error instanceof RequestError && error.stat
 export const isUnavailable = (error) => error instanceof RequestError && error.status >= 500;
 
 /**
+ * Returns the header that identifies a user who has signed in.
+ * @returns {Record<string, string>}
+ */
+export function authorization() {
+  const token = sessionStorage.getItem(tokenItem);
+  return token ? { Authorization: token } : {};
+}
+
+/**
  * @param {string} name
  * @param {object} request
  * @param {string[]} byteFields The response's fields that are in base64.
  */
 async function call(name, request, byteFields = []) {
-  const token = sessionStorage.getItem(tokenItem);
   let response, body;
   try {
     response = await fetch(`console/api/${name}`, {
       method: "POST",
-      headers: { "Content-Type": "application/json", ...(token && { Authorization: token }) },
+      headers: { "Content-Type": "application/json", ...authorization() },
       body: JSON.stringify(request),
       signal: AbortSignal.timeout(timeoutMs),
     });

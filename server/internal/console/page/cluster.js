@@ -1,6 +1,8 @@
 // Polls the state of the cluster and shows it.
 
-import { byId, el, fact, icon, notice, update } from "./dom.js";
+import { signIn } from "./account.js";
+import { authorization, needsSignIn, RequestError } from "./api.js";
+import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { clock, number } from "./format.js";
 import { clusterHealth, committed, leaderOf, reasons, voters } from "./health.js";
 import { consoleLink, membersTable } from "./members.js";
@@ -55,16 +57,23 @@ async function poll(intervalMs, load, maxInFlight = 1) {
 
 /** @param {string} path */
 async function getJSON(path) {
-  const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(timeoutMs) });
-  if (!response.ok) throw new Error(`${path}: HTTP status ${response.status}`);
+  const response = await fetch(path, {
+    cache: "no-store",
+    headers: authorization(),
+    signal: AbortSignal.timeout(timeoutMs),
+  });
+  if (!response.ok) throw new RequestError(response.status, `${path}: HTTP status ${response.status}`);
   return response.json();
 }
 
 async function loadStatus() {
   const request = ++requests.sent;
   const outdated = () => request < requests.shown;
-  function fail() {
-    if (!outdated()) showOffline();
+  /** @param {unknown} [error] */
+  function fail(error) {
+    if (outdated()) return;
+    if (needsSignIn(error)) showSignedOut();
+    else showOffline();
   }
   // A timer can fire before a waiting response is handled, if the page was busy with a large value.
   const graceMs = 50;
@@ -82,6 +91,16 @@ async function loadStatus() {
   view = { status: response.status, why: response.why, offline: false };
   update(byId("offline"));
   show(view);
+}
+
+/** Replaces the cluster view on an address that shows it only to users. */
+function showSignedOut() {
+  view = undefined;
+  lastResponse = new Date();
+  document.title = "muster";
+  for (const id of ["offline", "health", "members", "reasons"]) update(byId(id));
+  if (byId("summary").querySelector("button")) return;
+  fill(byId("summary"), el("h1", {}, "Sign in to see the cluster"), button("Sign in", signIn, "primary"));
 }
 
 function showOffline() {
@@ -104,6 +123,7 @@ function show(view) {
     byId("summary"),
     el("div", `verdict ${tone}`, icon(tone), el("div", {}, el("h1", {}, label), el("p", "muted", detail))),
     facts(view),
+    ports(view),
   );
   update(byId("members"), membersTable(view, disks));
   update(byId("reasons"), reasonList(view));
@@ -124,6 +144,15 @@ function facts(view) {
     fact("Term", number(view.status.term)),
     fact("Log index", number(committed(view))),
   );
+}
+
+/**
+ * Returns how the ports of the members are protected.
+ * @param {View} view
+ */
+function ports({ offline, status: { protection } }) {
+  if (offline || !protection?.clients || !protection.peers) return "";
+  return el("dl", "facts ports", fact("Client port", protection.clients.text), fact("Peer port", protection.peers.text));
 }
 
 /** @param {View} view */

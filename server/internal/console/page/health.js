@@ -22,7 +22,16 @@ import { count } from "./format.js";
  * @property {number} [apply_stalled_ms]
  * @property {string} [err]
  */
-/** @typedef {{cluster: string, term: number, from: string, stage: string, members: Member[]}} Status */
+/** @typedef {{clients?: {text: string}, peers?: {text: string}}} Protection */
+/**
+ * @typedef {object} Status
+ * @property {string} cluster
+ * @property {number} term
+ * @property {string} from
+ * @property {string} stage
+ * @property {Member[]} members
+ * @property {Protection} [protection]
+ */
 /** @typedef {{code: string, text: string, way_out?: string, peer?: string}} Reason */
 /** @typedef {{id: string, name: string, err?: string, reasons?: Reason[]}} Witness */
 /** @typedef {{node: string, reasons: Reason[], survey: {members: Witness[], reasons: Reason[]}}} Why */

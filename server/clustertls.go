@@ -1,0 +1,123 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/server/internal/gate"
+)
+
+// NeedsCertificate is the start of the error text for a caller without credentials, on an address whose
+// certificate comes from the cluster.
+const NeedsCertificate = gate.NeedsCertificate
+
+// clusterTLS reports whether the cluster's own authority issues the certificate of the client port.
+func (c Config) clusterTLS() bool { return c.Node.Token != "" && !c.TLS.on() }
+
+// forClusterServer returns the configuration for one connection of a client, with a certificate of the
+// cluster's authority for f.Names.
+func (f TLS) forClusterServer(authority *muster.Authority, hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	hosts := f.Names
+	// The machine may have got this address after the start.
+	if local, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && local.IP != nil && !slices.Contains(hosts, local.IP.String()) {
+		hosts = append(slices.Clip(hosts), local.IP.String())
+	}
+	own, err := authority.ServerCredentials(hello.ServerName, hosts)
+	if err != nil {
+		return nil, err
+	}
+	if own.Roots == nil { // package tls would use the system's authorities
+		own.Roots = x509.NewCertPool()
+	}
+	// A client without a certificate may log in, or check the health. Package gate refuses its other requests.
+	return f.withProtocols(&tls.Config{
+		Certificates:           []tls.Certificate{own.Certificate},
+		ClientAuth:             tls.VerifyClientCertIfGiven,
+		ClientCAs:              own.Roots,
+		SessionTicketsDisabled: true,
+	}), nil
+}
+
+// machineHosts returns the names of this machine. If an endpoint listens on all addresses, it returns these too.
+func machineHosts(endpoints []*endpoint) []string {
+	out := []string{"127.0.0.1", "::1"}
+	if name, err := os.Hostname(); err == nil {
+		out = append(out, name)
+	}
+	if slices.ContainsFunc(endpoints, func(e *endpoint) bool {
+		host, _, _ := net.SplitHostPort(e.addr)
+		return !e.unix && address.Unspecified(host)
+	}) {
+		addrs, _ := net.InterfaceAddrs() // after an error, each connection adds its own address
+		for _, a := range addrs {
+			if n, ok := a.(*net.IPNet); ok && !n.IP.IsLinkLocalUnicast() {
+				out = append(out, n.IP.String())
+			}
+		}
+	}
+	return out
+}
+
+// clusterHosts returns the host names and IP addresses by which clients may reach a member that has a token.
+func (c Config) clusterHosts(endpoints []*endpoint, advertised string) (out []string) {
+	peerHost, _ := address.Parse(c.Node.PeerAdvertise) // an empty host is skipped
+	for _, h := range slices.Concat(hosts(endpoints, advertised), c.TLS.Names, machineHosts(endpoints), []string{peerHost.Host}) {
+		h, _, _ = strings.Cut(strings.ToLower(h), "%") // a certificate can't hold the zone of an IPv6 address
+		if h = strings.TrimSuffix(h, "."); isHost(h) && !slices.Contains(out, h) {
+			out = append(out, h)
+		}
+	}
+	return out
+}
+
+var dnsName = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*\.?$`)
+
+// isHost reports whether a certificate can be valid for a host.
+func isHost(host string) bool { return net.ParseIP(host) != nil || dnsName.MatchString(host) }
+
+// newGate returns the checks for addresses with a certificate from the cluster, or nil if there are none.
+func (s *Server) newGate() *gate.Gate {
+	if !s.cfg.clusterTLS() {
+		return nil
+	}
+	return &gate.Gate{Trusts: s.authority.Trusts, Users: s.api, Gateway: s.gateway, Refuse: refuseStranger}
+}
+
+// relayedTLS returns the TLS state of the HTTP request for which the JSON gateway has made the call of ctx, if its
+// certificate stands for a user. Otherwise it returns nil.
+func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
+	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
+		return call.TLS()
+	}
+	return nil
+}
+
+// refuseStranger responds to an HTTP request that the gate has not admitted.
+func refuseStranger(w http.ResponseWriter, st *status.Status) {
+	e := admin.Error{Code: admin.CodeUnauthenticated, Message: strings.TrimPrefix(st.Message(), "muster: "), Outcome: admin.DidNotHappen}
+	code := http.StatusUnauthorized
+	switch st.Code() {
+	case codes.Unavailable, codes.DeadlineExceeded:
+		e.Code, code = admin.CodeNoLeader, http.StatusServiceUnavailable
+		e.Message = "this member can't check passwords now: " + e.Message
+	case codes.ResourceExhausted:
+		e.Code, code = admin.CodeOverloaded, http.StatusTooManyRequests
+	default:
+		// With Basic, a browser would open its own dialog in front of the console's.
+		w.Header().Set("WWW-Authenticate", `Bearer realm="muster"`)
+	}
+	admin.WriteJSON(w, code, e)
+}

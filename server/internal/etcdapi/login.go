@@ -1,0 +1,57 @@
+package etcdapi
+
+import (
+	"context"
+	"net/http"
+
+	"google.golang.org/grpc/metadata"
+)
+
+// AuthEnabled reports whether authentication is enabled in the state that this member has applied.
+func (s *Server) AuthEnabled() bool { return s.cfg.Store.Auth().Enabled() }
+
+// AwaitUsers waits until this member has caught up far enough to know the users. It returns at once on a node
+// that has not joined a cluster. The errors are etcd's.
+func (s *Server) AwaitUsers(ctx context.Context) error {
+	if s.cfg.Node.Glance().ClusterID.IsZero() {
+		return nil
+	}
+	if err := s.awaitAuth(ctx); err != nil {
+		return err
+	}
+	if err := s.catchUp(ctx, sinceJoin); err != nil {
+		return s.toGRPC(err)
+	}
+	return nil
+}
+
+// LoggedIn reports whether the request of ctx has the token of an existing user. It returns false if the
+// request has no token or authentication is disabled, and etcd's error for an invalid token.
+func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
+	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) == 0 {
+		return false, nil
+	}
+	if err := s.AwaitUsers(ctx); err != nil {
+		return false, err
+	}
+	c, err := s.caller(ctx)
+	if err != nil {
+		return false, s.toGRPC(err)
+	}
+	_, exists := s.cfg.Store.Auth().User(c.Name) // a signed token outlives its user
+	return c.Name != "" && exists, nil
+}
+
+// LoggedInHTTP is like [Server.LoggedIn] for an HTTP request, which may also have a name and a password (Basic).
+func (s *Server) LoggedInHTTP(r *http.Request) (bool, error) {
+	ctx := s.HTTPContext(r)
+	name, password, ok := r.BasicAuth()
+	if !ok {
+		return s.LoggedIn(ctx)
+	}
+	if err := s.AwaitUsers(ctx); err != nil || !s.AuthEnabled() {
+		return false, err
+	}
+	err := s.checkPassword(ctx, s.cfg.Store.Auth(), name, password)
+	return err == nil, err
+}

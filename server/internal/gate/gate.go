@@ -1,0 +1,228 @@
+// Package gate guards the addresses of the client port whose certificate comes from the cluster's own
+// authority. A caller needs a certificate of that authority or, while authentication is enabled, a user's
+// password. The gate decides only whether a request is handled at all; package etcdapi checks permissions.
+//
+// Connections without TLS are not checked. They belong to an address that was configured as plain text, or to
+// the process itself.
+package gate
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/budget"
+	"github.com/musterhq/muster/server/internal/gateway"
+)
+
+// NeedsCertificate is the start of the error text for a caller without a certificate or a password.
+const NeedsCertificate = "this address needs a client certificate of the cluster"
+
+const getCertificate = "`muster cert client NAME --token-file FILE` issues one"
+
+var (
+	errNoCertificate = status.Error(codes.Unauthenticated,
+		"muster: "+NeedsCertificate+"; passwords are accepted only while authentication is enabled. "+getCertificate)
+	errNoCredentials = status.Error(codes.Unauthenticated,
+		"muster: "+NeedsCertificate+", or a user and a password. "+getCertificate)
+	errExpired = status.Error(codes.Unauthenticated,
+		"muster: the client certificate of this connection has expired. "+getCertificate)
+	errDistrusted = status.Error(codes.Unauthenticated,
+		"muster: the authority of this connection's client certificate was retired, or its token was revoked or has expired")
+)
+
+// Users is the server of the etcd API. Package etcdapi documents its methods.
+type Users interface {
+	AuthEnabled() bool
+	AwaitUsers(ctx context.Context) error
+	LoggedIn(ctx context.Context) (bool, error)
+	LoggedInHTTP(r *http.Request) (bool, error)
+}
+
+// Gate checks requests. Its methods are safe for concurrent use. A nil *Gate admits all requests.
+type Gate struct {
+	// Trusts reports whether the last certificate of a verified chain is still trusted.
+	Trusts  func(root *x509.Certificate) bool
+	Users   Users
+	Gateway *gateway.Gateway
+	// Refuse responds to an HTTP request that is not admitted.
+	Refuse func(http.ResponseWriter, *status.Status)
+
+	conns sync.Map // from budget.Conn to *admitted
+}
+
+// admitted is a connection that must be closed when its credentials are no longer valid.
+type admitted struct {
+	chains [][]*x509.Certificate // none: the client has logged in with a password
+	failed bool                  // the last check has failed; only Run uses it
+}
+
+// checkChains returns an error if a client certificate that was verified in the handshake is no longer valid.
+func (g *Gate) checkChains(chains [][]*x509.Certificate) error {
+	if !slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool { return g.Trusts(chain[len(chain)-1]) }) {
+		return errDistrusted
+	}
+	if time.Now().After(chains[0][0].NotAfter) {
+		return errExpired
+	}
+	return nil
+}
+
+// admit returns an error unless the client has a valid certificate, or loggedIn returns true.
+func (g *Gate) admit(conn budget.Conn, state *tls.ConnectionState, loggedIn func() (bool, error)) error {
+	if state == nil {
+		return nil
+	}
+	if chains := state.VerifiedChains; len(chains) > 0 {
+		g.track(conn, chains)
+		return g.checkChains(chains)
+	}
+	ok, err := loggedIn()
+	switch {
+	case err != nil:
+		return err
+	case ok:
+		g.track(conn, nil)
+		return nil
+	case g.Users.AuthEnabled():
+		return errNoCredentials
+	}
+	return errNoCertificate
+}
+
+// mayLogIn reports whether a client without a certificate may send a password.
+func (g *Gate) mayLogIn(ctx context.Context) (bool, error) {
+	err := g.Users.AwaitUsers(ctx)
+	return err == nil && g.Users.AuthEnabled(), err
+}
+
+func (g *Gate) track(conn budget.Conn, chains [][]*x509.Certificate) {
+	if _, known := g.conns.Load(conn); known || conn == nil {
+		return
+	}
+	if _, known := g.conns.LoadOrStore(conn, &admitted{chains: chains}); !known {
+		conn.AfterClose(func() { g.conns.Delete(conn) })
+	}
+}
+
+// checkInterval is the time between two checks of all open connections.
+const checkInterval = 400 * time.Millisecond
+
+// Run closes the connections whose credentials are no longer valid, until ctx ends. That ends their
+// streams, and makes a client that has got a new certificate use it.
+func (g *Gate) Run(ctx context.Context) {
+	for g != nil && wait.Sleep(ctx, checkInterval) == nil {
+		for conn, value := range g.conns.Range {
+			a := value.(*admitted)
+			valid := len(a.chains) == 0 && g.Users.AuthEnabled() || len(a.chains) > 0 && g.checkChains(a.chains) == nil
+			// A connection is closed only at its second failed check, so that a client that has revoked
+			// its own credentials still gets the response.
+			if !valid && a.failed {
+				conn.(budget.Conn).Abort()
+			}
+			a.failed = !valid
+		}
+	}
+}
+
+// Options returns the interceptors that check gRPC calls, including those of the JSON gateway.
+func (g *Gate) Options() []grpc.ServerOption {
+	if g == nil {
+		return nil
+	}
+	unary := func(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		if err := g.admitCall(ctx, info.FullMethod); err != nil {
+			return nil, err
+		}
+		return next(ctx, req)
+	}
+	stream := func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		if err := g.admitCall(stream.Context(), info.FullMethod); err != nil {
+			return err
+		}
+		return next(srv, stream)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+}
+
+func (g *Gate) admitCall(ctx context.Context, method string) error {
+	if strings.HasPrefix(method, "/grpc.health.v1.Health/") {
+		return nil
+	}
+	loggedIn := func() (bool, error) {
+		if method == pb.Auth_Authenticate_FullMethodName {
+			return g.mayLogIn(ctx)
+		}
+		return g.Users.LoggedIn(ctx)
+	}
+	p, _ := peer.FromContext(ctx)
+	if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
+		return g.admit(budget.NewClient(p.LocalAddr, "").Conn, &info.State, loggedIn)
+	}
+	if !gateway.IsRelayed(ctx) {
+		return nil
+	}
+	call := g.Gateway.Call(ctx)
+	if call == nil { // the HTTP request has ended, so its credentials are unknown
+		return status.Error(codes.Canceled, "the client has disconnected")
+	}
+	return g.admit(call.Client().Conn, call.TLS(), loggedIn)
+}
+
+// Builtin returns a handler that passes admitted requests on to the server's own routes.
+func (g *Gate) Builtin(next http.Handler) http.Handler {
+	if g == nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		path := r.URL.Path
+		switch {
+		case IsPublic(path), strings.HasPrefix(path, "/v3/"): // the gateway's requests are checked as gRPC calls
+		case isLoginPage(path):
+			if !g.admitRequest(w, r, func() (bool, error) { return g.mayLogIn(r.Context()) }) {
+				return
+			}
+		case !g.Admit(w, r):
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// Admit reports whether the sender of an HTTP request has valid credentials. If not, Admit responds.
+func (g *Gate) Admit(w http.ResponseWriter, r *http.Request) bool {
+	return g == nil || g.admitRequest(w, r, func() (bool, error) { return g.Users.LoggedInHTTP(r) })
+}
+
+func (g *Gate) admitRequest(w http.ResponseWriter, r *http.Request, loggedIn func() (bool, error)) bool {
+	err := g.admit(budget.HTTPClient(r).Conn, r.TLS, loggedIn)
+	if err != nil {
+		g.Refuse(w, status.Convert(err))
+	}
+	return err == nil
+}
+
+// IsPublic reports whether a path is served to everybody.
+func IsPublic(path string) bool {
+	first, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	return path == "/health" || path == "/version" || first == "livez" || first == "readyz"
+}
+
+// isLoginPage reports whether a browser needs a path to sign in to the console.
+func isLoginPage(path string) bool {
+	file, below := strings.CutPrefix(path, "/console/")
+	return path == "/console" || below && (file == "api/sign-in" || !strings.Contains(file, "/"))
+}

@@ -1,0 +1,80 @@
+package middleware
+
+import (
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// pageRules are the arguments of [Access.RefuseOtherPages].
+type pageRules struct {
+	names    x509.Certificate // only DNSNames is set, so that names match as in the port's certificate
+	isPublic func(path string) bool
+}
+
+// RefuseOtherPages makes a refuse every request from a page of a web site that is not among its origins, also
+// one that changes nothing. A page that only "*" allows can't use the browser's client certificate.
+//
+// If a has no list of hosts, RefuseOtherPages also prevents DNS rebinding: a browser must address a request in
+// plain text to an IP address or to one of names, unless the path is public. Other clients may use any name.
+//
+// It must be called before the first request.
+func (a *Access) RefuseOtherPages(names []string, isPublic func(path string) bool) {
+	a.pages = &pageRules{x509.Certificate{DNSNames: names}, isPublic}
+}
+
+// WithoutOtherPages returns a handler that applies only the rules of [Access.RefuseOtherPages].
+func (a *Access) WithoutOtherPages(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if a.checkPage(w, r) {
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+// sameOrigin trusts no other web site.
+var sameOrigin = http.NewCrossOriginProtection()
+
+// checkPage reports whether a request passes the rules of [Access.RefuseOtherPages]. If not, it responds.
+func (a *Access) checkPage(w http.ResponseWriter, r *http.Request) bool {
+	if a.pages == nil {
+		return true
+	}
+	if host := hostOf(r); r.TLS == nil && len(a.hosts) == 0 && fromBrowser(r) && !a.pages.isPublic(r.URL.Path) && !a.pages.knows(host) {
+		http.Error(w, fmt.Sprintf("A browser has sent this request to %q, which is not a name of this member. That is refused\n"+
+			"to protect against DNS rebinding. Add the name to --tls-names, or use TLS.", host), http.StatusMisdirectedRequest)
+		return false
+	}
+	asPost := *r // package http checks no other methods
+	asPost.Method = http.MethodPost
+	followsLink := r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document"
+	if followsLink || sameOrigin.Check(&asPost) == nil {
+		return true
+	}
+	origin := r.Header.Get("Origin")
+	hasCertificate := r.TLS != nil && len(r.TLS.PeerCertificates) > 0
+	advice := "To allow that, name the site in --cors."
+	if isAdmin(r.URL.Path) {
+		advice = "A proxy in front of this member must pass the Host header on unchanged."
+	} else if origin != "" && slices.Contains(a.origins, origin) || slices.Contains(a.origins, "*") && !hasCertificate {
+		return true
+	}
+	http.Error(w, fmt.Sprintf("This request comes from a page of another web site (%s). %s", origin, advice), http.StatusForbidden)
+	return false
+}
+
+// knows reports whether no other party can have pointed a host at this member.
+func (p *pageRules) knows(host string) bool {
+	return net.ParseIP(strings.Trim(host, "[]")) != nil || p.names.VerifyHostname(host) == nil
+}
+
+// fromBrowser reports whether a request has a header that browsers add, and that a page can't remove.
+func fromBrowser(r *http.Request) bool {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return r.Header["Origin"] != nil
+	}
+	return r.Header["Origin"] != nil || r.Header["Accept-Language"] != nil || strings.HasPrefix(r.UserAgent(), "Mozilla/")
+}
