@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"io"
 	"regexp"
+
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 )
 
 // flagNames maps the Go names in the library's errors to the flags and commands that stand for them.
@@ -21,6 +23,8 @@ var flagNames = map[string]string{
 	"Config.Single":                   "--single",
 	"Config.JoinOnly":                 "--join-only",
 	"Config.JoinToken":                "--join-token-file",
+	"Config.Token":                    "--token-file",
+	"Config.CertificateTTL":           "--cert-ttl",
 	"Config.HeartbeatInterval":        "--heartbeat-interval",
 	"Config.ElectionTimeout":          "--election-timeout",
 	"Config.Policy":                   "policy",
@@ -44,9 +48,9 @@ var flagNames = map[string]string{
 // a path or a value is never taken for a name.
 var goName = regexp.MustCompile(`[\w"/\\=-]+(\.\w+)+`)
 
-// withFlagNames returns text with the library's names replaced by those of this program.
+// withFlagNames returns text with the library's names replaced by those of this program, and without tokens.
 func withFlagNames(text string) string {
-	return goName.ReplaceAllStringFunc(text, func(name string) string { return cmp.Or(flagNames[name], name) })
+	return goName.ReplaceAllStringFunc(config.HideTokens(text), func(name string) string { return cmp.Or(flagNames[name], name) })
 }
 
 // flagNameWriter applies withFlagNames to the lines of a log.

@@ -98,7 +98,7 @@ func healthAddress(cfg server.Config) (network, addr string, secure bool) {
 		if scheme == "unix" || scheme == "unixs" {
 			network = "unix"
 		}
-		if secure = scheme != "http" && scheme != "unix" && (cfg.TLS.CertFile != "" || cfg.TLS.Auto); !secure {
+		if secure = scheme != "http" && scheme != "unix" && (cfg.TLS.CertFile != "" || cfg.TLS.Auto || cfg.Node.Token != ""); !secure {
 			break
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -21,6 +22,7 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 		err  string
 	}{
 		"allowed hosts":       {args: []string{"--single", "--host-whitelist", "db.example"}},
+		"token":               {args: []string{"--single", "--token", muster.NewToken(0)}},
 		"self-signed":         {args: []string{"--single", "--auto-tls"}},
 		"client certificates": {args: mutualTLS(own)},
 		"metrics address":     {args: append(mutualTLS(foreign), "--listen-metrics", "http://"+nobody(t))},

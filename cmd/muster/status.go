@@ -38,6 +38,12 @@ func printStatus(w io.Writer, st admin.ClusterStatus) {
 		leader = fmt.Sprintf("%s (%s)", st.LeaderName, st.Leader)
 	}
 	printf(w, "cluster  %s  %s\nleader   %s\nterm     %d\n", st.Cluster, st.ClusterID, leader, st.Term)
+	if p := st.Protection.Clients; p.Text != "" {
+		printf(w, "clients  %s\n", p.Text)
+	}
+	if p := st.Protection.Peers; p.Text != "" {
+		printf(w, "peers    %s\n", p.Text)
+	}
 	if st.Generation > 0 {
 		printf(w, "generation %d: the cluster was formed again after it lost a majority\n", st.Generation)
 	}

@@ -29,9 +29,12 @@ type Flags struct {
 	StatefulSet         bool
 	ZoneLabel           string
 
+	set           *pflag.FlagSet
 	server        server.Config // complete except for the following fields
 	discover      []string
 	joinTokenFile string
+	tokenFile     string
+	token         string
 	gateway       bool
 	auditReads    bool
 	compaction    struct{ mode, retention string }
@@ -41,6 +44,7 @@ type Flags struct {
 var common = []string{
 	"name", "data-dir", "cluster", "zone", "pin-file",
 	"single", "seeds", "expect", "discover", "join-only", "join-token-file",
+	"token-file", "tls-names",
 	"peer-listen", "peer-advertise", "peer-tls-cert", "peer-tls-key", "peer-tls-ca", "peer-auto-tls",
 	"listen", "advertise", "listen-metrics",
 	"tls-cert", "tls-key", "tls-ca", "tls-client-auth", "auto-tls",
@@ -58,6 +62,7 @@ var groups = []struct {
 }{
 	{"This node", (*Flags).registerIdentity},
 	{"How it finds its cluster", (*Flags).registerForming},
+	{"TLS with one token (docs/security.md)", (*Flags).registerToken},
 	{"Connections between members", (*Flags).registerPeers},
 	{"Connections from clients", (*Flags).registerClients},
 	{"TLS for clients", (*Flags).registerTLS},
@@ -70,7 +75,7 @@ var groups = []struct {
 
 // New registers the flags.
 func New(set *pflag.FlagSet) *Flags {
-	f := &Flags{}
+	f := &Flags{set: set}
 	for _, g := range groups {
 		g.register(f, set)
 	}
@@ -172,9 +177,11 @@ func (f *Flags) registerClients(set *pflag.FlagSet) {
 	set.BoolVar(&f.gateway, "enable-grpc-gateway", true, "serve the etcd v3 API as JSON over HTTP, too, under /v3/")
 	set.BoolVar(&h.Profiles, "enable-pprof", false, "serve Go profiles of this process under /debug/pprof/")
 	set.StringSliceVar(&h.CORS, "cors", []string{"*"},
-		"web sites (origins) whose pages may read and write keys over HTTP; * allows all; no page may use /v1/")
+		"web sites (origins) whose pages may read and write keys over HTTP; * allows all; no page may use /v1/; "+
+			"with a token, the default is none")
 	set.StringSliceVar(&h.HostWhitelist, "host-whitelist", []string{"*"},
-		"host names that plain HTTP requests may be addressed to, as a protection against DNS rebinding; * allows all")
+		"host names that plain HTTP requests may be addressed to, as a protection against DNS rebinding; * allows all; "+
+			"with a token, browsers may by default use only the names of this member")
 	set.DurationVar(&g.KeepaliveMinTime, "grpc-keepalive-min-time", 5*time.Second,
 		"shortest interval between a client's pings; clients that ping more often are disconnected")
 	set.DurationVar(&g.KeepaliveInterval, "grpc-keepalive-interval", 2*time.Hour,
@@ -320,6 +327,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 			return cfg, fmt.Errorf("--discover: %w", err)
 		}
 		n.Discovery = append(n.Discovery, p)
+	}
+	if err := f.applyToken(&cfg); err != nil {
+		return cfg, err
 	}
 	if n.JoinToken, err = f.joinToken(); err != nil {
 		return cfg, err

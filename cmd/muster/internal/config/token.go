@@ -1,0 +1,60 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// tokenPattern matches a token, also if it is cut short or mistyped.
+var tokenPattern = regexp.MustCompile(`(?i)muster1-[a-z0-9]{24,}`)
+
+// HideTokens returns text without the tokens in it. A token that was given in the wrong place, for example as
+// a file name, would otherwise appear in the error message.
+func HideTokens(text string) string { return tokenPattern.ReplaceAllString(text, "muster1-...") }
+
+// ReadToken returns the token in a file. It returns an error if the file holds anything else.
+func ReadToken(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil && tokenPattern.MatchString(path) {
+		return "", errors.New("this is a token, not the name of a file; save it in a file, or set MUSTER_TOKEN")
+	} else if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	token, err := DecodeToken(f)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return token, nil
+}
+
+// DecodeToken is like [ReadToken] for an open file.
+func DecodeToken(r io.Reader) (string, error) {
+	b, err := io.ReadAll(io.LimitReader(r, textfile.MaxSettings))
+	if err != nil {
+		return "", err
+	}
+	text, err := textfile.Decode(b)
+	if err != nil {
+		return "", err
+	}
+	if strings.Contains(text, "\x00") {
+		return "", textfile.CheckLine(text)
+	}
+	return CheckToken(text)
+}
+
+// CheckToken returns a token without the white space around it, or an error that says what is wrong with it.
+func CheckToken(token string) (string, error) {
+	if _, err := muster.ParseToken(token); err != nil {
+		return "", errors.New(strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": "))
+	}
+	return strings.TrimSpace(token), nil
+}
