@@ -47,6 +47,7 @@ type CertificateRequest struct {
 
 // Certificate is the response to POST /v1/trust/certificates.
 type Certificate struct {
+	Done        string    `json:"done"`        // what was done, for people
 	Certificate string    `json:"certificate"` // the chain in PEM
 	CA          string    `json:"cacert"`      // see [Trust.CA]
 	Expires     time.Time `json:"expires"`
@@ -127,7 +128,9 @@ func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	return Certificate{Certificate: string(chain), CA: describeTrust(a.Trust()).CA(), Expires: leaf.NotAfter}, nil
+	done := fmt.Sprintf("the certificate %x was issued for %s, and is valid until %s",
+		leaf.SerialNumber, req.User, leaf.NotAfter.Format(time.RFC3339))
+	return Certificate{Done: done, Certificate: string(chain), CA: describeTrust(a.Trust()).CA(), Expires: leaf.NotAfter}, nil
 }
 
 // AddToken makes the cluster accept another token. See [muster.Authority.AddToken].

@@ -116,6 +116,7 @@ find each other, form a cluster, and replace members that fail.
 			a.approveCommand(), a.leaveCommand(), a.pauseCommand(), a.policyCommand(),
 			a.promoteCommand(), a.removeCommand(), a.resumeCommand(), a.transferCommand(),
 		}},
+		{"Tokens and certificates:", []*cobra.Command{a.certCommand(), a.tokenCommand()}},
 		{"Backup, recovery and migration:", []*cobra.Command{
 			a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand(),
 		}},

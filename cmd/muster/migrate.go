@@ -247,9 +247,12 @@ etcd: it waits for etcd, and renews its leases. If it is interrupted, run it aga
 	}
 	etcd, options := client.NewEtcd(cmd.Flags(), "to"), switchFlags(cmd.Flags(), "muster", time.Hour)
 	return a.migrationCommand(cmd, func(ctx context.Context, s *session, _ []string) error {
-		from, fromErr := s.Cluster()
-		to, toErr := etcd.Cluster(s.Client)
-		if err := cmp.Or(fromErr, toErr, checkSwitch(options)); err != nil {
+		to, err := etcd.Cluster(s.Client)
+		if err := cmp.Or(err, checkSwitch(options)); err != nil {
+			return err
+		}
+		from, err := s.ClusterFor(ctx, options.Timeout+time.Hour) // the hour is for cleaning up after a timeout
+		if err != nil {
 			return err
 		}
 		st, err := s.migration().Status(ctx) // Back reports a cluster that does not respond

@@ -4,6 +4,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -47,6 +48,7 @@ type Client struct {
 	routePrefix  string // empty, or a path without a slash at its end
 	timeout      time.Duration
 	certificates certificates
+	token        clusterToken
 	tls          *tls.Config
 }
 
@@ -61,6 +63,7 @@ func New(flags *pflag.FlagSet) *Client {
 	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
 	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response (also --command-timeout)")
 	c.certificates.register(flags)
+	c.token.register(flags)
 	c.etcdctl.register(flags)
 	return c
 }
@@ -75,7 +78,11 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 	if err != nil {
 		return err
 	}
-	secure := (c.certificates.given() || !c.etcdctl.insecureTransport) && !c.ExplicitTLS
+	forMuster := !c.ExplicitTLS || strings.Contains(strings.Join(c.Endpoints, ","), "https://")
+	if err := c.token.load(flags, env, c.certificates.given() && forMuster); err != nil {
+		return err
+	}
+	secure := (c.certificates.given() || !c.etcdctl.insecureTransport) && !c.ExplicitTLS || c.token.tls != nil
 	if c.Endpoints, err = parseEndpoints(c.Endpoints, "--endpoint, MUSTER_ENDPOINT or ETCDCTL_ENDPOINTS", secure); err != nil {
 		return err
 	}
@@ -88,8 +95,10 @@ func (c *Client) Complete(flags *pflag.FlagSet, env map[string]string, in io.Rea
 		return exit.Usagef("--timeout %v: must be greater than zero", c.timeout)
 	}
 	c.timeout += max(c.etcdctl.dialTimeout, 0)
-	if c.tls, err = c.certificates.config(); err != nil {
-		return err
+	if c.tls = c.token.tls; c.tls == nil {
+		if c.tls, err = c.certificates.config(); err != nil {
+			return err
+		}
 	}
 	c.Addr = c.Endpoints[0]
 	return c.login(in, prompt)
@@ -161,7 +170,7 @@ func (c *Client) request(endpoint string, req *http.Request) (*http.Response, er
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(req.Context()).Dial}
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
-		return nil, requestError(req.Method, endpoint, err)
+		return nil, cmp.Or(c.token.explain(endpoint, err), requestError(req.Method, endpoint, err))
 	}
 	// The body is read here, because an interrupted response also leaves the outcome unknown.
 	defer resp.Body.Close()
@@ -171,7 +180,8 @@ func (c *Client) request(endpoint string, req *http.Request) (*http.Response, er
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.HasPrefix(body, []byte(server.SpeaksTLS)) {
 		return nil, exit.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
-			"Use --endpoint https://"+endpoint+" and --cacert FILE with the certificate of the authority that signed the member's.")
+			"Use --endpoint https://"+endpoint+" and --cacert FILE with the certificate of the authority that signed the member's.\n"+
+				"If the cluster has a token, --token-file FILE is enough.")
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(body))
 	return resp, nil

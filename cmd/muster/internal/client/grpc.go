@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
@@ -35,7 +34,7 @@ func (c *Client) connect(ctx context.Context, endpoint string, token *token) (*g
 	addr, secure := strings.CutPrefix(endpoint, "https://")
 	security := insecure.NewCredentials()
 	if secure {
-		security = credentials.NewTLS(c.tls)
+		security = transportCredentials(c.tls)
 	}
 	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithNoProxy(),
 		grpc.WithTransportCredentials(security), grpc.WithPerRPCCredentials(token),

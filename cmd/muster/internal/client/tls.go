@@ -2,9 +2,11 @@ package client
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -41,6 +43,10 @@ func (f *certificates) config() (*tls.Config, error) {
 		if err != nil {
 			return nil, exit.Usagef("--cert %s with --key %s: %v", f.cert, f.key, err)
 		}
+		if IssuedByCluster(pair.Leaf) && time.Now().After(pair.Leaf.NotAfter) {
+			return nil, exit.WithHint(fmt.Errorf("--cert %s has expired at %s", f.cert, pair.Leaf.NotAfter.Format(time.RFC3339)),
+				"`muster cert client NAME --token-file FILE` renews it.")
+		}
 		c.Certificates = []tls.Certificate{pair}
 	}
 	if f.ca != "" {
@@ -57,18 +63,39 @@ func (f *certificates) config() (*tls.Config, error) {
 // is another error.
 func explainTLS(endpoint string, err error) error {
 	var untrusted *tls.CertificateVerificationError
-	text := err.Error()
-	_, alert, isAlert := strings.Cut(text, "remote error: tls: ")
+	_, alert, isAlert := strings.Cut(err.Error(), "remote error: tls: ")
 	switch {
-	case errors.As(err, new(tls.RecordHeaderError)), strings.Contains(text, "server gave HTTP response to HTTPS client"):
+	case isPlainServer(err):
 		return exit.WithHint(fmt.Errorf("the server at %s does not use TLS", endpoint),
 			"Write http:// before the address in --endpoint, or leave out --cacert and --cert.")
 	case errors.As(err, &untrusted):
 		return exit.WithHint(fmt.Errorf("the certificate of the member at %s can't be verified: %w", endpoint, untrusted.Err),
-			"Use --cacert FILE with the certificate of the authority that signed it.")
+			verificationHint(untrusted))
 	case isAlert:
 		return exit.WithHint(fmt.Errorf("the member at %s refused the TLS connection: %s", endpoint, alert),
 			"If it requires a client certificate, use --cert FILE and --key FILE. Its log has the exact reason.")
 	}
 	return nil
+}
+
+// isPlainServer reports whether a TLS handshake has failed because the server does not use TLS.
+func isPlainServer(err error) bool {
+	return errors.As(err, new(tls.RecordHeaderError)) || strings.Contains(err.Error(), "server gave HTTP response to HTTPS client")
+}
+
+// verificationHint returns what the user can do about a member's certificate that can't be verified.
+func verificationHint(e *tls.CertificateVerificationError) string {
+	leaf := e.UnverifiedCertificates[0]
+	switch {
+	case strings.HasPrefix(leaf.Issuer.CommonName, "muster has no authority"):
+		return "The node has not joined a cluster yet, or not all members have the token. Until then, use --token-file FILE."
+	case !IssuedByCluster(leaf):
+		return "Use --cacert FILE with the certificate of the authority that signed it."
+	case errors.As(e.Err, new(x509.HostnameError)):
+		return "Use one of these names, or restart the member with the other name in --tls-names."
+	case errors.As(e.Err, new(x509.UnknownAuthorityError)):
+		return "Use --token-file FILE, or --cacert FILE with the output of `muster cert ca`. A file of another\n" +
+			"cluster does not work, nor one from before `muster cert rotate` once `muster cert retire` has run."
+	}
+	return "Check the clocks of this machine and of the member."
 }

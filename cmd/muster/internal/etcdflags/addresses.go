@@ -274,6 +274,9 @@ func (t *translator) peerSecurity() {
 		t.set("peer-auto-tls", "true")
 		t.ignore("with --peer-auto-tls, members don't verify each other's certificates", peerFiles...)
 		return
+	case t.hasToken && cert == "" && key == "":
+		t.ignore("the cluster issues the members' certificates, because it has a token", peerFiles...)
+		return
 	case cert == "" || key == "":
 		t.errorf("--listen-peer-urls has https: set --peer-cert-file, --peer-key-file and --peer-trusted-ca-file; " +
 			"or set --peer-auto-tls, which encrypts but doesn't verify who connects")

@@ -43,9 +43,10 @@ type Result struct {
 
 // translator sets the flags of `muster serve`.
 type translator struct {
-	given map[string]string // values of etcd's flags, by name
-	serve *pflag.FlagSet
-	errs  []error
+	given    map[string]string // values of etcd's flags, by name
+	serve    *pflag.FlagSet
+	hasToken bool // the environment has muster's token, with which the cluster issues certificates
+	errs     []error
 	Result
 }
 
@@ -57,6 +58,7 @@ type translator struct {
 // file. Their keys are the names of etcd's flags.
 func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func(map[string]string)) (*Result, error) {
 	t := &translator{given: map[string]string{}, serve: serve}
+	t.hasToken = env["MUSTER_TOKEN"] != "" || env["MUSTER_TOKEN_FILE"] != ""
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	for _, name := range Names() {

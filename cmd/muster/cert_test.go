@@ -1,0 +1,167 @@
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cmd/muster/internal/exit"
+)
+
+// tokenNode is a running node with a token.
+type tokenNode struct {
+	t                *testing.T
+	addr, peer, file string
+	token            []string // the flags for using the token
+}
+
+func startWithToken(t *testing.T, args ...string) tokenNode {
+	t.Helper()
+	_, token, _ := runMuster(nil, "token", "new")
+	n := tokenNode{t: t, addr: nobody(t), peer: nobody(t), file: fileWith(t, token)}
+	n.token = []string{"--token-file", n.file}
+	base := []string{"--name=n1", "--data-dir", t.TempDir(), "--peer-listen", n.peer, "--heartbeat-interval=10ms"}
+	startServe(t, n.addr, slices.Concat(base, n.token, args)...)
+	if slices.Contains(args, "--single") {
+		eventually(t, "signs", "cert", "status", "--endpoint", n.addr, "--token-file", n.file)
+	}
+	return n
+}
+
+// ok runs a command that must succeed and print want, and returns its output.
+func (n tokenNode) ok(want string, credentials []string, args ...string) string {
+	n.t.Helper()
+	code, out, stderr := runMuster(nil, slices.Concat(args, credentials, []string{"--endpoint", n.addr, "--timeout=30s"})...)
+	if code != exit.OK || !strings.Contains(out+stderr, want) {
+		n.t.Fatalf("muster %v: exit %d, %s%s; want %q", args, code, out, stderr, want)
+	}
+	return out
+}
+
+// refused checks that a command over HTTP and one over gRPC both fail with the message want.
+func (n tokenNode) refused(want string, credentials ...string) {
+	n.t.Helper()
+	for _, args := range [][]string{{"status"}, {"put", "a", "b"}} {
+		code, _, stderr := runMuster(nil, slices.Concat(args, credentials, []string{"--endpoint", n.addr, "--timeout=30s"})...)
+		if code == exit.OK || code == exit.Unknown || !strings.Contains(stderr, want) {
+			n.t.Errorf("muster %v %v: exit %d, %s; want %q", args, credentials, code, stderr, want)
+		}
+	}
+}
+
+// issue runs `muster cert client`, and returns the flags for using its files.
+func (n tokenNode) issue(dir string, args ...string) []string {
+	n.t.Helper()
+	var f clientFiles
+	out := n.ok("", n.token, append([]string{"cert", "client", "--dir", dir, "-o", "json"}, args...)...)
+	if err := json.Unmarshal([]byte(out), &f); err != nil {
+		n.t.Fatal(err)
+	}
+	if info, err := os.Stat(f.Key); err != nil || info.Mode().Perm() != 0o600 || filepath.Dir(f.Key) != dir {
+		n.t.Errorf("the key %s: %v, %v", f.Key, info, err)
+	}
+	return []string{"--cacert", f.CA, "--cert", f.Cert, "--key", f.Key}
+}
+
+func TestCertificatesThroughARotation(t *testing.T) {
+	t.Parallel()
+	n := startWithToken(t, "--single")
+	old := n.issue(t.TempDir(), "../alice")
+	n.ok("written", old, "put", "a", "b")
+	n.ok("needs a client certificate\npeers    mutual TLS with the cluster's certificates", old, "status")
+	n.refused("--token-file")
+	n.refused("muster cert ca", "--cert", old[3], "--key", old[5])
+	n.refused("muster cert client", "--cacert", fileWith(t, n.ok("BEGIN CERTIFICATE", n.token, "cert", "ca")))
+
+	n.ok("nothing was changed", old, "cert", "retire")
+	n.ok("a new authority signs", old, "cert", "rotate")
+	n.ok("nothing was changed", old, "cert", "rotate")
+	n.ok("being replaced", old, "cert", "status")
+	renewed := n.issue(t.TempDir(), "alice")
+	n.ok("no longer work", old, "cert", "retire")
+	n.ok("b", renewed, "get", "a")
+	n.refused("muster cert retire", old...)
+	n.refused("muster cert client", append(renewed[:2:2], old[2:]...)...)
+}
+
+func TestCertClientReplacesOnlyItsOwnFiles(t *testing.T) {
+	t.Parallel()
+	n, dir := startWithToken(t, "--single"), t.TempDir()
+	first, _ := os.ReadFile(n.issue(dir, "a_b")[3])
+	renewed := n.issue(dir, "a_b")
+	if second, _ := os.ReadFile(renewed[3]); string(first) == string(second) {
+		t.Error("the certificate was not renewed")
+	}
+	n.ok("n1", renewed, "members")
+	if err := os.WriteFile(filepath.Join(dir, "other.key"), nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for _, user := range []string{"other", "a/b"} {
+		code, _, stderr := runMuster(nil, "cert", "client", user, "--dir", dir, "--endpoint", n.addr, "--token-file", n.file)
+		if code == exit.OK || !strings.Contains(stderr, "--force") {
+			t.Errorf("%s: exit %d, %s", user, code, stderr)
+		}
+	}
+	n.issue(dir, "other", "--force")
+}
+
+func TestTokensAreCreatedAndRevoked(t *testing.T) {
+	t.Parallel()
+	n := startWithToken(t, "--single")
+	shortToken := muster.NewToken(time.Second)
+	short := n.issue(t.TempDir(), "alice", "--ttl=1s")
+	created := n.ok("was added", n.token, "token", "create", "--ttl=1h")
+	info, err := muster.ParseToken(created)
+	if err != nil {
+		t.Fatalf("the output is not only a token: %v", err)
+	}
+	second := []string{"--token-file", fileWith(t, created)}
+	n.ok("written", second, "put", "a", "b")
+	if code, out, stderr := runMuster([]string{"MUSTER_TOKEN=" + created}, "get", "a", "--endpoint", n.addr); code != exit.OK {
+		t.Errorf("with MUSTER_TOKEN: exit %d, %s%s", code, out, stderr)
+	}
+	n.ok(info.ID+" was revoked", second, "token", "revoke", created)
+	n.ok(info.ID+"  revoked", n.token, "token", "list")
+	n.refused("was revoked", second...)
+
+	third := fileWith(t, muster.NewToken(0))
+	n.refused("another cluster", "--token-file", third)
+	n.ok("was added", n.token, "token", "add", third)
+	n.ok("used by this command", []string{"--token-file", third}, "token", "list")
+
+	info, _ = muster.ParseToken(shortToken)
+	time.Sleep(time.Until(info.Expires) + time.Second)
+	n.refused("expired", "--token-file", fileWith(t, shortToken))
+	n.refused("expired", short...)
+}
+
+func TestTokenReachesANodeWithoutACluster(t *testing.T) {
+	t.Parallel()
+	n := startWithToken(t, "--join-only", "--seeds", nobody(t))
+	eventually(t, "n1 at https://", "why", "--endpoint", n.addr, "--token-file", n.file)
+	n.refused("--token-file", "--insecure-skip-tls-verify")
+}
+
+func TestStatusShowsTheMemberThatIsLeastProtected(t *testing.T) {
+	t.Parallel()
+	n, plain := startWithToken(t, "--single"), nobody(t)
+	startServe(t, "http://"+plain, "--name=n2", "--data-dir", t.TempDir(), "--peer-listen", nobody(t),
+		"--join-only", "--seeds", n.peer, "--token-file", n.file, "--heartbeat-interval=10ms")
+	eventually(t, "certificate | n2: plain text, open to anyone\n", "status", "--endpoint", n.addr, "--token-file", n.file)
+	eventually(t, "n1: TLS", "status", "--endpoint", "http://"+plain, "--token-file", n.file)
+	var st admin.ClusterStatus
+	if err := json.Unmarshal([]byte(n.ok("", n.token, "status", "-o", "json")), &st); err != nil {
+		t.Fatal(err)
+	}
+	if p := st.Protection; p.Clients.Mode != admin.ModeMixed || p.Peers.Mode == admin.ModePlain {
+		t.Errorf("got %+v", p)
+	}
+	n.addr = plain
+	n.refused("Write http://", n.token...)
+}
