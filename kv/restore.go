@@ -53,6 +53,24 @@ func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, 
 	return index, err
 }
 
+// EditImage calls edit with a store that is open on dir, which [Import] has written. edit may read
+// and apply commands at indexes above applied, but must not close the store. On return the changes
+// are durable, and the applied index is the lowest possible, however many commands there were.
+func EditImage(fs vfs.FS, dir string, edit func(s *Store, applied uint64) error) error {
+	s := newTemporary(fs)
+	return s.engine.WithSnapshot(dir, func(d *engine.Database) error {
+		if err := s.applier.attach(d); err != nil {
+			return err
+		}
+		if err := edit(s, d.State.Load().Applied); err != nil {
+			return err
+		}
+		st := *d.State.Load()
+		st.Applied = firstIndex
+		return s.engine.Rewrite(d, st)
+	})
+}
+
 // newTemporary returns a store for working on a snapshot.
 func newTemporary(fs vfs.FS) *Store { return New(Options{FS: fs, CacheBytes: 8 << 20}) }
 
