@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cmd/muster/internal/etcddata"
 	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
@@ -37,6 +38,9 @@ serves at once.
 
 ` + snapshotFileHelp + `
 
+FILE may also be the data directory of a stopped etcd, and the same as DIR. That includes the
+writes that are only in etcd's log; --wal-dir names the log if it is elsewhere.
+
 The new cluster has a new ID, so members of the old cluster can't connect to it.
 Keys, their history, leases, users, roles and alarms are restored.
 
@@ -45,7 +49,7 @@ newer revisions than the snapshot has. Use --bump-revision with a number that is
 larger than the number of writes since the snapshot, such as 1000000000, and
 --mark-compacted, so that these clients read everything again.
 
-DIR must be missing or empty. Its disk needs as much free space as the plain snapshot has,
+DIR must have no files of muster. Its disk needs as much free space as the plain snapshot has,
 and as much again for a temporary copy unless FILE is the plain snapshot; TMPDIR names
 another place for that copy. If the command is interrupted, repeat it.`,
 	}
@@ -119,6 +123,9 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 				node.Cluster = cmp.Or(token, node.Cluster)
 			}
 		}
+		if etcddata.IsDirectory(args[0]) {
+			return a.restoreEtcdDirectory(cmd, out, args[0], dir, opt)
+		}
 		if flags.Changed("wal-dir") {
 			printf(a.err, "warning: --wal-dir has no effect: the log is in %s\n", dir)
 		}
@@ -129,6 +136,9 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 			r, err = snapshot.Restore(ctx, file, dir, opt)
 			return err
 		})
+		if err == nil {
+			err = etcddata.Supersede(dir)
+		}
 		if err != nil {
 			return err
 		}

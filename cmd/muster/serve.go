@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
+	"github.com/musterhq/muster/cmd/muster/internal/etcddata"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/logging"
 	"github.com/musterhq/muster/cmd/muster/internal/memory"
@@ -108,6 +109,11 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		return nil // the node is opening or repairing its files, which a restart would not speed up
 	}
 	go manager.KeepAlive(ctx, aliveness(responds, func() { tryWrite(cfg.Node.DataDir) }))
+	start := etcddata.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
+	if err := etcddata.Prepare(ctx, start); err != nil {
+		_ = manager.Stopping(err.Error())
+		return err
+	}
 	for {
 		running.Store(nil)
 		srv, err := startServer(ctx, cfg, log)

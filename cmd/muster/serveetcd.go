@@ -83,7 +83,7 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 			case err != nil:
 				return exit.Usagef("%w", err)
 			}
-			flags.EtcdFlags = true
+			flags.EtcdFlags, flags.EtcdWALDir = true, result.WALDir
 			warnings := result.Notes
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))

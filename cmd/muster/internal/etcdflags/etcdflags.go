@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,6 +36,7 @@ var ErrNobodyToJoin = errors.New("--initial-cluster-state is existing, but --ini
 type Result struct {
 	Notes       []string // for the log
 	Ignored     []string // flags that were given and have no effect
+	WALDir      string   // --wal-dir
 	JoinsNobody bool     // see [ErrNobodyToJoin]
 }
 
@@ -209,10 +208,7 @@ func (t *translator) identity() {
 	t.set("name", name)
 	t.set("data-dir", dir)
 	t.set("cluster", t.valueOr("initial-cluster-token", "etcd-cluster"))
-	if _, err := os.Stat(filepath.Join(dir, "member", "wal")); err == nil {
-		t.errorf("--data-dir %s holds etcd's data, which muster can't use: choose an empty directory, "+
-			"and import the keys from a snapshot or with `etcdctl make-mirror`", dir)
-	}
+	t.WALDir = t.given["wal-dir"]
 }
 
 // featureGates reads a list such as InitialCorruptCheck=true,OtherGate=false.

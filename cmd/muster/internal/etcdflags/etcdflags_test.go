@@ -176,9 +176,6 @@ func TestAddressForOthers(t *testing.T) {
 
 func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.MkdirAll(filepath.Join(dir, "member", "wal"), 0o700); err != nil {
-		t.Fatal(err)
-	}
 	for _, tt := range []struct {
 		want string
 		args []string
@@ -197,7 +194,6 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 		{"want http://HOST:PORT", []string{"--listen-client-urls=localhost:2379"}},
 		{"must contain b=http://localhost:2380", []string{"--name=b", "--initial-cluster=a=http://localhost:2380"}},
 		{"want new or existing", []string{"--initial-cluster-state=old"}},
-		{"holds etcd's data", []string{"--data-dir", dir}},
 		{"--heartbeat-interval \"often\"", []string{"--heartbeat-interval=often"}},
 		{"no such file", []string{"--config-file", filepath.Join(dir, "nowhere.yml")}},
 	} {

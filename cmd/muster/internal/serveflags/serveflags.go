@@ -26,6 +26,7 @@ type Flags struct {
 	LogLevel, LogFormat string
 	LogOutputs          []string
 	EtcdFlags           bool
+	EtcdWALDir          string // where etcd has left its log; set only with EtcdFlags
 	StatefulSet         bool
 	ZoneLabel           string
 

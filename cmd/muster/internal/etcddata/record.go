@@ -1,0 +1,174 @@
+package etcddata
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/etcddir"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// These files are in the data directory. Earlier releases ignore them.
+const (
+	recordFile      = "etcd-member.json"
+	stagingDir      = "etcd-import.tmp"
+	placeholderFile = "member/muster.txt"
+	retiredPrefix   = "muster-before-"
+)
+
+const placeholderText = `muster keeps this member's data beside this directory, not in it. A copy of this directory is no backup.
+If this directory is removed, the member starts without data, as a member of etcd does.
+`
+
+// content says what the directory member holds.
+type content string
+
+const (
+	nothing     content = ""
+	placeholder content = "placeholder"
+	etcdFiles   content = "etcd"
+)
+
+// memberDir identifies the files in the directory member.
+type memberDir struct {
+	Content content `json:"content"`
+	// Sum is a checksum of the start of etcd's database, which changes whenever etcd runs on it.
+	Sum string `json:"sum,omitempty"`
+	// Created tells two restores of the same snapshot apart, whose files may be equal.
+	Created time.Time `json:"created,omitzero"`
+}
+
+// record is the content of recordFile. It says which directory member the node's files belong to.
+type record struct {
+	Member memberDir `json:"member"`
+	// Created is the time at which recordFile was created. If the file has another time now, the whole
+	// data directory was copied, and Member.Created means nothing.
+	Created time.Time `json:"created"`
+
+	// Importing is set until the node's files are complete. Retiring is set until those of the
+	// previous node have been moved away.
+	Importing bool `json:"importing,omitempty"`
+	Retiring  bool `json:"retiring,omitempty"`
+
+	// FixedFounders is set if etcd's list of members has priority over the configured seeds.
+	FixedFounders bool `json:"fixed_founders,omitempty"`
+	// JoinOnly is set if the node has replaced one whose files may have been the cluster's last copy.
+	JoinOnly bool `json:"join_only,omitempty"`
+
+	copied bool // see Created
+}
+
+// isReplacedBy reports whether now has other files than the record describes, whatever their content.
+func (r *record) isReplacedBy(now memberDir) bool {
+	return !r.copied && !r.Member.Created.Equal(now.Created)
+}
+
+// describes reports whether now has the files that the record describes, with the same content.
+func (r *record) describes(now memberDir) bool {
+	return r.Member.Content == now.Content && r.Member.Sum == now.Sum && !r.isReplacedBy(now)
+}
+
+// loadRecord returns the record in a data directory, or the zero record if there is none.
+func loadRecord(dir string) (r record, err error) {
+	path := filepath.Join(dir, recordFile)
+	b, err := os.ReadFile(path)
+	if isMissing(err) {
+		return r, nil
+	}
+	if err != nil {
+		return r, err
+	}
+	if json.Unmarshal(b, &r) != nil || r.Created.IsZero() {
+		return r, refuse(fmt.Errorf("%s is damaged", path), "Remove the file, and start again.")
+	}
+	now, err := created(path)
+	r.copied = !now.Equal(r.Created)
+	return r, err
+}
+
+// save durably replaces the record in a data directory.
+func (r record) save(dir string) error {
+	path := filepath.Join(dir, recordFile)
+	tmp := path + ".tmp"
+	err := writeFile(tmp, func(w io.Writer) (err error) {
+		if r.Created, err = created(tmp); err != nil {
+			return err
+		}
+		if err := json.NewEncoder(w).Encode(r); err != nil {
+			return err
+		}
+		if _, ok := birthTime(tmp); ok {
+			return nil
+		}
+		return os.Chtimes(tmp, r.Created, r.Created)
+	})
+	if err != nil {
+		return err
+	}
+	return cmp.Or(os.Rename(tmp, path), fsys.SyncDir(fsys.OS, dir))
+}
+
+// writeFile durably creates a file and its directory.
+func writeFile(path string, write func(io.Writer) error) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(write(f), f.Sync(), f.Close(), fsys.SyncDir(fsys.OS, filepath.Dir(path)))
+}
+
+// created returns the time at which a file was created. If the file system doesn't record that, it
+// returns the time of the last write.
+func created(path string) (time.Time, error) {
+	if t, ok := birthTime(path); ok {
+		return t.UTC(), nil
+	}
+	info, err := os.Stat(path)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return info.ModTime().UTC(), nil
+}
+
+// inspectMember describes the directory member in a data directory.
+func inspectMember(dir string) (m memberDir, err error) {
+	db, err := os.Open(etcddir.Database(dir))
+	if err == nil {
+		defer db.Close()
+		sum := sha256.New()
+		_, readErr := io.Copy(sum, io.LimitReader(db, 1<<20))
+		m.Content, m.Sum = etcdFiles, hex.EncodeToString(sum.Sum(nil))
+		m.Created, err = created(db.Name())
+		return m, cmp.Or(readErr, err)
+	}
+	if !isMissing(err) {
+		return m, err
+	}
+	walDir := filepath.Join(dir, "member", "wal")
+	if files, _ := os.ReadDir(walDir); len(files) > 0 {
+		return m, refuse(fmt.Errorf("%s has etcd's log, but its database %s is missing", walDir, etcddir.Database(dir)),
+			"Put the database back. To start without etcd's data, move "+filepath.Dir(walDir)+" away.")
+	}
+	if m.Created, err = created(filepath.Join(dir, placeholderFile)); isMissing(err) {
+		return memberDir{}, nil
+	}
+	m.Content = placeholder
+	return m, err
+}
+
+// isMissing reports whether err says that a file doesn't exist.
+func isMissing(err error) bool {
+	return errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
