@@ -168,8 +168,9 @@ drill: ## four members through random faults, one at a time (a part of `make com
 	cd test/etcd && $(GO) test -vet=off -count 1 -timeout 2h -v ./drill $(DRILL)
 
 .PHONY: compat-releases
-compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots and live moves with earlier releases of etcd
+compat-releases: bin/etcd-v3.5.36 bin/etcd-v3.6.17 ## snapshots, data directories and live moves with earlier releases of etcd
 	for dir in $(abspath $^); do $(GO) -C test/etcd test -count 1 ./migration -etcd "$$dir"; done
+	for dir in $(abspath $^); do $(GO) -C test/etcd test -count 1 ./procedures -run 'Swap|Etcdutl' -etcd "$$dir"; done
 
 # Each release is built in a module of its own, with its own dependencies.
 bin/etcd-v%:
