@@ -23,7 +23,7 @@ var sameFlags = strings.Fields(`
 // notes appear in the help and the documentation.
 var mappedFlags = []struct{ etcd, muster, note string }{
 	{"name", "name", "default: `default`"},
-	{"data-dir", "data-dir", "default: `NAME.etcd`; must not hold etcd's data"},
+	{"data-dir", "data-dir", "default: `NAME.etcd`; etcd's data is imported"},
 	{"listen-peer-urls", "peer-listen", ""},
 	{"listen-client-urls", "listen", ""},
 	{"listen-client-http-urls", "listen", "more addresses; each one serves gRPC and HTTP"},
