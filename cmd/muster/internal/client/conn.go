@@ -117,24 +117,23 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 			return nil
 		}
 		s, isStatus := status.FromError(err)
-		if _, unconnected := errors.AsType[connectError](err); unconnected {
-			if last == nil || !ended(ctx) {
+		switch unconnected := errors.As(err, new(connectError)); {
+		case unconnected && !ended(ctx) && !mayConnectLater(err):
+			return withConnectHint(err)
+		case unconnected:
+			if last == nil || !ended(ctx) { // after the timeout, the previous error is the reason
 				last = err
 			}
-			if !ended(ctx) && !mayConnectLater(err) {
-				return withConnectHint(err)
-			}
-		} else if !isStatus {
+		case !isStatus:
 			return err
-		} else if sent && write && !failed(s) {
-			c.leaveMember()
-			if ended(ctx) || errors.Is(err, rpctypes.ErrGRPCTimeout) {
+		case sent && write && !failed(s):
+			if c.leaveMember(); ended(ctx) {
 				return unknownOutcome(c.endError(ctx, nil))
 			}
 			return unknownOutcome(statusError{err})
-		} else if s.Code() == codes.Unavailable || needsLogin(err) && c.client.User != "" {
+		case s.Code() == codes.Unavailable, needsLogin(err) && c.client.User != "":
 			last = statusError{err}
-		} else if failed(s) || !ended(ctx) {
+		case failed(s) || !ended(ctx):
 			return ReadError(err)
 		}
 		c.leaveMember()

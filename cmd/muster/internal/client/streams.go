@@ -47,7 +47,7 @@ func (c *Conn) persist(ctx context.Context, started *bool, receive func(context.
 
 // Temporary reports whether a request has failed because no member could serve it.
 func Temporary(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(connectError))
+	return timedOut(err) || errors.As(err, new(connectError))
 }
 
 // Range reads keys at one revision, and calls handle with parts of about a megabyte. Each part has the header
@@ -196,9 +196,6 @@ func receiveWatch(stream pb.Watch_WatchClient) (*pb.WatchResponse, error) {
 	return nil, fmt.Errorf("the watch was cancelled: %s", reason)
 }
 
-// ErrExpired reports that a lease does not exist.
-var ErrExpired = errors.New("expired or revoked")
-
 // KeepAlive renews a lease three times per TTL, until handle fails, ctx ends or the lease has expired. It calls
 // handle after each renewal, with the time until which the lease is certain not to expire. After the loss of its
 // member it continues on another. Only the first renewal is limited by --timeout.
@@ -223,7 +220,7 @@ func (c *Conn) KeepAlive(ctx context.Context, id int64, handle func(resp *pb.Lea
 			return err
 		}
 		if resp.GetTTL() <= 0 {
-			return fmt.Errorf("lease %016x %w", id, ErrExpired)
+			return fmt.Errorf("lease %016x expired or revoked", id)
 		}
 		ttl := time.Duration(resp.GetTTL()) * time.Second
 		c.silence = min(maxSilence, ttl/5) // leave time for another member

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/musterhq/muster/admin"
 )
 
@@ -17,7 +19,7 @@ const maxExplainTime = 4 * time.Second
 func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *admin.WhyAnswer) {
 	refused, _ := errors.AsType[*admin.Error](err)
 	waits := refused != nil && (refused.Code == admin.CodeNoLeader || refused.Code == admin.CodeUnknownOutcome)
-	if !waits && !errors.Is(err, context.DeadlineExceeded) || errors.As(err, new(*unreachableError)) {
+	if !waits && !timedOut(err) || errors.As(err, new(*unreachableError)) {
 		return "", nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxExplainTime)
@@ -39,6 +41,11 @@ func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *
 		return endpoint, &all
 	}
 	return endpoint, &own
+}
+
+// timedOut reports whether the time for a request has run out, here or on the member.
+func timedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, rpctypes.ErrGRPCTimeout)
 }
 
 // timeoutError is the error of a request that the cluster could not serve in time.
