@@ -43,7 +43,7 @@ func TestDocumentedCommands(t *testing.T) {
 }
 
 // clientCommand matches the start of the documented commands that connect to a member.
-var clientCommand = regexp.MustCompile(`(?m)^muster (put|get|status|why|members|plan|leave|snapshot save)\b`)
+var clientCommand = regexp.MustCompile(`(?m)^muster (put|get|status|why|members|plan|leave|snapshot save|lease \w+|lock|compact|user [\w-]+|auth \w+|role [\w-]+)\b`)
 
 // shellBlocks returns the text of all code blocks that are marked as sh.
 func shellBlocks(page string) string {
