@@ -126,7 +126,8 @@ func (l *keyList) writeTable(w io.Writer, kvs []*mvccpb.KeyValue) {
 		rows = append(rows, [4]string{"KEY", "VALUE", "REVISION", "VERSION"})
 	}
 	for _, kv := range kvs {
-		rows = append(rows, [4]string{l.text(kv.GetKey()), l.text(kv.GetValue()), fmt.Sprint(kv.GetModRevision()), fmt.Sprint(kv.GetVersion())})
+		revision, version := fmt.Sprint(kv.GetModRevision()), fmt.Sprint(kv.GetVersion())
+		rows = append(rows, [4]string{l.text(kv.GetKey()), l.text(kv.GetValue()), revision, version})
 	}
 	for _, row := range rows {
 		for i, cell := range row {

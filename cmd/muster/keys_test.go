@@ -118,7 +118,8 @@ func TestLargeListsAreStreamedAtOneRevision(t *testing.T) {
 			Count int
 			KVs   []json.RawMessage
 		}
-		if err := json.Unmarshal(out.Bytes(), &got); code != exit.OK || err != nil || got.Count != large+small-i || len(got.KVs) != got.Count {
+		err := json.Unmarshal(out.Bytes(), &got)
+		if code != exit.OK || err != nil || got.Count != large+small-i || len(got.KVs) != got.Count {
 			t.Errorf("%s json: exit %d, %d of %d keys, %v", format, code, len(got.KVs), got.Count, err)
 		}
 	}

@@ -59,7 +59,8 @@ SIGKILL. If somebody deletes the lock, they get SIGKILL at once. The exit code i
 			}
 		}()
 		if len(command) > 0 {
-			return l.Run(a.subprocess(command, "ETCD_LOCK_KEY="+string(l.Key.GetKey()), fmt.Sprint("ETCD_LOCK_REV=", l.Header.GetRevision())))
+			key, revision := "ETCD_LOCK_KEY="+string(l.Key.GetKey()), fmt.Sprint("ETCD_LOCK_REV=", l.Header.GetRevision())
+			return l.Run(a.subprocess(command, key, revision))
 		}
 		list := &keyList{session: s, notes: a.err, keysOnly: true}
 		if err := list.add(&pb.RangeResponse{Header: l.Header, Kvs: []*mvccpb.KeyValue{l.Key}, Count: 1}, true); err != nil {

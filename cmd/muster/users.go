@@ -140,7 +140,8 @@ func (a *app) userPasswdCommand() *cobra.Command {
 // passwordReader registers the flag --interactive, and returns a function that reads the new password of a user:
 // twice from a terminal, or else as the first line of standard input.
 func (a *app) passwordReader(cmd *cobra.Command) func(name string) (string, error) {
-	interactive := cmd.Flags().Bool("interactive", true, "on a terminal, ask twice for the password; otherwise read a line of standard input")
+	interactive := cmd.Flags().Bool("interactive", true,
+		"on a terminal, ask twice for the password; otherwise read a line of standard input")
 	return func(name string) (password string, err error) {
 		if *interactive && client.IsTerminal(a.in) {
 			if password, err = client.AskPassword(a.in, a.err, "New password of "+escape(name)+": "); err != nil {

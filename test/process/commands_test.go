@@ -72,7 +72,8 @@ func TestCommandsSurviveTheirMember(t *testing.T) {
 			lease := strings.Fields(run("lease grant 15"))[1]
 			watch := background(t, all, "watch", "k", "--prefix", "--rev", "1")
 			renew := background(t, all, "lease", "keep-alive", lease)
-			lock := background(t, all, "lock", "l", "--ttl", "60", "--", "sh", "-c", "echo held; until [ -e $0 ]; do sleep 0.1; done; exit 42", done)
+			lock := background(t, all, "lock", "l", "--ttl", "60", "--",
+				"sh", "-c", "echo held; until [ -e $0 ]; do sleep 0.1; done; exit 42", done)
 			put(t, c, "k1", "before")
 			awaitOutput(t, watch, "before")
 			awaitOutput(t, renew, "keepalived")
@@ -99,7 +100,8 @@ func TestCommandsSurviveTheirMember(t *testing.T) {
 			if err := os.WriteFile(done, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if holder, next := awaitExit(t, lock), awaitExit(t, waiter); holder != 42 || next != 0 || strings.Contains(lock.Output(), "warning") {
+			holder, next := awaitExit(t, lock), awaitExit(t, waiter)
+			if holder != 42 || next != 0 || strings.Contains(lock.Output(), "warning") {
 				t.Errorf("the holder has exited with %d, and the next one with %d", holder, next)
 			}
 			first.Signal(syscall.SIGCONT)
@@ -115,7 +117,8 @@ func TestCommandsWithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	ms := formed(t)
 	voters(t, ms[0], 3)
-	lock := background(t, ms[0].client, "lock", "l", "--ttl", "3", "--", "sh", "-c", "trap 'echo cleanup' TERM; echo held; while :; do sleep 0.1; done")
+	lock := background(t, ms[0].client, "lock", "l", "--ttl", "3", "--",
+		"sh", "-c", "trap 'echo cleanup' TERM; echo held; while :; do sleep 0.1; done")
 	awaitOutput(t, lock, "held")
 	ms[1].Kill()
 	ms[2].Kill()
@@ -155,7 +158,8 @@ func TestLostLockEndsItsCommand(t *testing.T) {
 		{"deleted", func(*testproc.Process) { muster(t, "del", "deleted/", "--prefix", "--endpoint", m.client) }, 4},
 		{"terminated", func(p *testproc.Process) { p.Signal(syscall.SIGTERM) }, 128 + int(syscall.SIGTERM)},
 	} {
-		lock := background(t, m.client, "lock", tt.name, "--ttl", "600", "--", "sh", "-c", fmt.Sprintf("(echo $ETCD_LOCK_KEY; sleep 600) >%s & wait", fifo))
+		lock := background(t, m.client, "lock", tt.name, "--ttl", "600", "--",
+			"sh", "-c", fmt.Sprintf("(echo $ETCD_LOCK_KEY; sleep 600) >%s & wait", fifo))
 		r, err := os.Open(fifo)
 		if err != nil {
 			t.Fatal(err)
