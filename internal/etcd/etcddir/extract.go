@@ -36,7 +36,7 @@ type Image struct {
 	Source   string // equal for equal contents; see muster.RestoreOptions
 }
 
-// Extract writes the state that etcd would serve after a restart to the empty directory dir, as a
+// Extract writes the state that etcd 3.7 would serve after a restart to the empty directory dir, as a
 // snapshot of a store. That includes entries that the log doesn't show as committed: etcd records
 // a commit only later, and a single member commits its whole log when it starts.
 //

@@ -188,7 +188,7 @@ func swapClusterByMigration(c *cluster) {
 	m.expect("key", "etcd")
 }
 
-// swapAfterRandomRequests compares muster with an etcd that is restarted on a copy of the
+// swapAfterRandomRequests compares muster with etcd before a crash, and after a restart on a copy of the
 // directory. The database is put back to an earlier state, as if etcd had not committed it since.
 func swapAfterRandomRequests(c *cluster, seed uint64) {
 	c.flags = []string{"--bcrypt-cost=4"}
@@ -200,23 +200,23 @@ func swapAfterRandomRequests(c *cluster, seed uint64) {
 	c.startAll(m)
 	m.enableUsers()
 	m.sendRandomRequests(random, 300)
+	want := m.dump()
 	m.Kill()
 	c.shell(fmt.Sprintf("cp early.db %s/member/snap/db && cp -r %[1]s %[1]s.copy", m.Dir))
-
-	m.kind = system.Muster
-	m.start()
-	got := m.dump()
-	m.Kill()
-	m.kind, m.Dir = etcdKind(), m.Dir+".copy"
-	m.start()
-	want := m.dump()
-	for i, line := range want {
-		if i >= len(got) || got[i] != line {
-			c.Fatalf("line %d of etcd's data is\n%s\nmuster has\n%s", i, line, strings.Join(got[min(i, len(got)):min(i+1, len(got))], ""))
+	compare := func(kind system.Kind) {
+		m.kind = kind
+		m.start()
+		if got := m.dump(); !slices.Equal(got, want) || len(want) < 30 {
+			c.Fatalf("%s has\n%s\nbut etcd had\n%s", kind.Name, strings.Join(got, ""), strings.Join(want, ""))
 		}
+		m.Kill()
 	}
-	if len(got) != len(want) || len(want) < 30 {
-		c.Fatalf("muster's data has %d lines, and etcd's %d", len(got), len(want))
+	compare(system.Muster)
+	// At a restart, etcd before 3.7 drops the reads from transactions. It then executes those that
+	// had failed because they read a compacted or future revision.
+	if *earlierEtcd == "" {
+		m.Dir += ".copy"
+		compare(system.Etcd)
 	}
 }
 
