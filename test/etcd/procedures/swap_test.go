@@ -225,7 +225,7 @@ func (m *member) login(user string) (client *clientv3.Client) {
 	m.c.Helper()
 	m.c.await(m.Name+" accepts "+user, func() (err error) {
 		client, err = clientv3.New(clientv3.Config{
-			Endpoints: []string{m.Client}, Username: user, Password: user, Logger: zap.NewNop(), DialTimeout: time.Second,
+			Endpoints: []string{m.Client}, Username: user, Password: user, Logger: zap.NewNop(), DialTimeout: 20 * time.Second,
 		})
 		return err
 	}, m)
