@@ -128,7 +128,7 @@ func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, erro
 	if err != nil {
 		return nil, err
 	}
-	done := fmt.Sprintf("the certificate %x was issued for %s, and is valid until %s",
+	done := fmt.Sprintf("the certificate %X was issued for %s, and is valid until %s",
 		leaf.SerialNumber, req.User, leaf.NotAfter.Format(time.RFC3339))
 	return Certificate{Done: done, Certificate: string(chain), CA: describeTrust(a.Trust()).CA(), Expires: leaf.NotAfter}, nil
 }
