@@ -24,6 +24,9 @@ const program = process.env.MUSTER ?? join(import.meta.dirname, "node_modules/.c
 if (!process.env.MUSTER)
   execFileSync("go", ["build", "-ldflags=-w", "-o", program, "../../cmd/muster"], { cwd: import.meta.dirname });
 
+/** Returns a token for a new cluster. */
+export const newToken = () => execFileSync(program, ["token", "new"], { encoding: "utf8" }).trim();
+
 /** Calls check until it does not throw, and returns its result. */
 export async function eventually(check) {
   for (const deadline = Date.now() + patienceMs; ; await sleep(100)) {

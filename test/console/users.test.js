@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { test } from "node:test";
 import { button, checkLook, click, closed, open, see, seeEntries, valueField } from "./browser.js";
-import { base64, freeAddress, newMembers, single, tempDir } from "./members.js";
+import { base64, freeAddress, newMembers, newToken, single, tempDir } from "./members.js";
 
 /** Enables authentication. The user ann may write team/a/ and read docs/. */
 async function addUsers(m) {
@@ -123,6 +123,21 @@ test("a client certificate stands for its user", async (t) => {
   await click(page, "Switch user");
   await signIn(page, "root");
   await seeEntries(page, ["docs/", "secret/", "team/"]);
+});
+
+test("with a token, even the cluster view needs a user", async (t) => {
+  const [m] = await newMembers(t, 1);
+  const url = `https://${await freeAddress()}`;
+  await m.start(`--listen=${url},${m.url}`, `--token=${newToken()}`);
+  await m.ready();
+  await addUsers(m);
+  const page = await open(t, { url }, "", { ignoreHTTPSErrors: true });
+  await see(page, "#summary", "Sign in to see the cluster");
+  await page.locator("#summary").getByRole("button").click();
+  await signIn(page, "ann");
+  await see(page, "#summary", `plain text at ${m.client}, keys need a password`);
+  await see(page, "#summary", "mutual TLS");
+  await checkLook(page, "token");
 });
 
 test("without the JSON API, the console shows the cluster but no keys", async (t) => {

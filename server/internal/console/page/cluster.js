@@ -152,7 +152,12 @@ function facts(view) {
  */
 function ports({ offline, status: { protection } }) {
   if (offline || !protection?.clients || !protection.peers) return "";
-  return el("dl", "facts ports", fact("Client port", protection.clients.text), fact("Peer port", protection.peers.text));
+  return el(
+    "dl",
+    "facts ports",
+    fact("Client port", protection.clients.text),
+    fact("Peer port", protection.peers.text),
+  );
 }
 
 /** @param {View} view */
