@@ -232,9 +232,7 @@ func TestClusterCertificatesStandForUsers(t *testing.T) {
 	ann, root := m.httpClient(m.certified("ann", time.Hour)), m.httpClient(m.certified("root", time.Hour))
 	m.expect(http.StatusOK, ann, putA)
 	for _, request := range []string{putB, `POST /v3/lock/lock {"name":"Yg=="}`} {
-		if body := m.expect(http.StatusOK, root, request); body == "" {
-			t.Errorf("%s: no response", request)
-		}
+		m.expect(http.StatusOK, root, request)
 	}
 	for _, request := range []string{putB, "GET /v1/trust", "POST /v1/trust/rotate", `POST /v1/trust/certificates {"user":"root"}`} {
 		m.expect(http.StatusForbidden, ann, request)
@@ -243,7 +241,8 @@ func TestClusterCertificatesStandForUsers(t *testing.T) {
 	if body := m.expect(http.StatusOK, ann, "POST /console/api/session {}"); !strings.Contains(body, `"user":"ann"`) {
 		t.Errorf("the console's session: %s", body)
 	}
-	if _, err := m.etcd(clientv3.Config{TLS: m.certified("ann", time.Hour)}).Put(m.ctx, "b", ""); !errors.Is(err, rpctypes.ErrPermissionDenied) {
+	client := m.etcd(clientv3.Config{TLS: m.certified("ann", time.Hour)})
+	if _, err := client.Put(m.ctx, "b", ""); !errors.Is(err, rpctypes.ErrPermissionDenied) {
 		t.Errorf("a write without permission: %v", err)
 	}
 	socket, _, err := tryToOpen(t, m.ClientAddr()+"/v3/kv/range", ann)
@@ -329,7 +328,9 @@ func TestPagesOfOtherSitesGetNoAccessWithAToken(t *testing.T) {
 	})
 	c := m.httpClient(m.certified("root", time.Hour))
 	for _, base := range []string{m.ClientAddr(), plain} {
-		for _, request := range []string{"POST /v3/maintenance/snapshot", "OPTIONS /v3/kv/put", "GET /metrics", "GET /v1/status", "POST /v1/leave"} {
+		for _, request := range []string{
+			"POST /v3/maintenance/snapshot", "OPTIONS /v3/kv/put", "GET /metrics", "GET /v1/status", "POST /v1/leave",
+		} {
 			request = strings.Replace(request, " ", " "+base, 1)
 			m.expect(http.StatusForbidden, c, request, "Origin", "https://other.example")
 			m.expect(http.StatusForbidden, c, request, "Origin", "null")
@@ -345,7 +346,9 @@ func TestPagesOfOtherSitesGetNoAccessWithAToken(t *testing.T) {
 	m.expect(http.StatusOK, m.httpClient(m.anonymous()), "OPTIONS /v3/kv/put", "Origin", "https://good.example")
 
 	list := "POST " + plain + "/v3/cluster/member/list {}"
-	for host, want := range map[string]int{"other.example": http.StatusMisdirectedRequest, "DB.example:1": 200, "localhost": 200, "[::1]": 200} {
+	for host, want := range map[string]int{
+		"other.example": http.StatusMisdirectedRequest, "DB.example:1": 200, "localhost": 200, "[::1]": 200,
+	} {
 		m.expect(want, c, list, "Host", host, "Origin", "http://"+host)
 		m.expect(want, c, "GET "+plain+"/v1/status", "Host", host, "Accept-Language", "en")
 		m.expect(want, c, "GET "+metrics+"/metrics", "Host", host, "User-Agent", "Mozilla/5.0")

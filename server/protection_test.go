@@ -8,7 +8,7 @@ import (
 )
 
 func TestClientProtectionNamesTheWeakestAddress(t *testing.T) {
-	token, files := muster.Config{Token: "set"}, TLS{CertFile: "c"}
+	token, files, mutual := muster.Config{Token: "set"}, TLS{CertFile: "c"}, TLS{CertFile: "c", ClientAuth: true}
 	for _, tt := range []struct {
 		cfg        Config
 		users      bool
@@ -19,7 +19,7 @@ func TestClientProtectionNamesTheWeakestAddress(t *testing.T) {
 		{Config{NoClientPort: true}, false, admin.ModeClosed, "no port"},
 		{Config{TLS: TLS{Auto: true}}, false, admin.ModeAuto, "TLS with a self-signed certificate, open to anyone"},
 		{Config{TLS: files, Node: token}, false, admin.ModeFiles, "TLS with the operator's certificate, open to anyone"},
-		{Config{TLS: TLS{CertFile: "c", ClientAuth: true}}, true, admin.ModeFiles, "TLS with the operator's certificate, needs a client certificate"},
+		{Config{TLS: mutual}, true, admin.ModeFiles, "TLS with the operator's certificate, needs a client certificate"},
 		{Config{Node: token}, false, admin.ModeToken, "TLS with the cluster's certificate, needs a client certificate"},
 		{Config{Node: token}, true, admin.ModeToken, "TLS with the cluster's certificate, needs a client certificate or a password"},
 		{Config{Node: token, Listen: "http://a:1"}, false, admin.ModePlain, "plain text, open to anyone"},

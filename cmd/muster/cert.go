@@ -198,7 +198,7 @@ func (a *app) certRotateCommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use:   "rotate",
 		Short: "Create a new authority; all certificates keep working",
-		Long:  "Create a new authority, which signs all certificates from now on. Clients keep working\nwith their files.\n\n" + afterRotation,
+		Long:  "Create a new authority, which signs from now on. Clients keep working with their files.\n\n" + afterRotation,
 		Args:  noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
 		err := s.printDone(s.Rotate(ctx))

@@ -82,7 +82,8 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 		return exit.WithHint(fmt.Errorf("the server at %s does not use TLS, which %s implies", endpoint, t.source),
 			"Write http:// before the address in --endpoint, or name an address of the member that uses TLS.")
 	case ok:
-		return exit.WithHint(fmt.Errorf("the token of %s does not work with the member at %s: %w", t.source, endpoint, untrusted.Err), otherToken)
+		err := fmt.Errorf("the token of %s does not work with the member at %s: %w", t.source, endpoint, untrusted.Err)
+		return exit.WithHint(err, otherToken)
 	}
 	return nil
 }
