@@ -28,6 +28,13 @@ type Config struct {
 	// Cluster is the name of the cluster. Nodes with different names refuse each other.
 	// Default "muster".
 	Cluster string
+	// KeepClusterName makes Cluster matter only until the node is a member. From then on, the node
+	// uses the name that is stored in its data directory or in PinFile.
+	KeepClusterName bool
+	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects
+	// the node: its peer address was announced with [Node.Announce], or belongs to a member with the
+	// same Name. It has no effect without KeepClusterName.
+	AdoptClusterName bool
 
 	// PinFile is a file outside DataDir, preferably on another disk, that stores the ID of
 	// this node's cluster. If the node loses its data directory, it can only rejoin the
@@ -45,6 +52,10 @@ type Config struct {
 	// PeerAdvertise is the address at which other members reach this node. Default: the first
 	// address of PeerListen.
 	PeerAdvertise string
+	// Readvertise chooses the peer address of a node that is already a member. Start calls it with
+	// the membership from the data directory, and this member's entry in it. It returns host:port,
+	// or "" for PeerAdvertise. Default: PeerAdvertise, to which the member moves if it has changed.
+	Readvertise func(self cluster.Member, all cluster.Membership) string
 	// ClientAdvertise is the address at which clients reach this node, as published in the
 	// member list. It is host:port, https://host:port for TLS, or unix:// or unixs:// and the
 	// path of a socket. Several are separated by commas. Default: none.

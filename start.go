@@ -129,6 +129,7 @@ func (s *starting) start() (*Node, error) {
 	}
 	nc.Self.ClientAddr, nc.Self.ClientMore, _ = strings.Cut(cfg.ClientAdvertise, ",")
 	s.setDisk(&nc)
+	s.useStored(&nc)
 	if s.disk.NeedsPeers() {
 		return s.startRepair(nc), nil
 	}
@@ -181,6 +182,7 @@ func (s *starting) nodeConfig() node.Config {
 		Heartbeat: cfg.HeartbeatInterval, ElectionTicks: int(cfg.ElectionTimeout / cfg.HeartbeatInterval),
 		Features:         cfg.features(),
 		PeersTrusted:     cfg.JoinToken != "" || cfg.PeerTLS.mutual(),
+		AdoptClusterName: cfg.AdoptClusterName && cfg.KeepClusterName,
 		Confidential:     cfg.Confidential,
 		Policy:           cfg.Policy,
 		SnapshotLogBytes: cfg.SnapshotLogBytes, MaxPendingBytes: cfg.MaxPendingBytes,

@@ -44,8 +44,8 @@ func (m Mode) String() string {
 	return "unknown"
 }
 
-// Config is the configuration of a node when it starts. It does not change
-// afterwards.
+// Config is the configuration of a node when it starts. Only [Formation.Rename]
+// changes it afterwards.
 type Config struct {
 	Self    wire.Identity
 	Cluster string // name of the cluster

@@ -29,6 +29,7 @@ type Formation struct {
 	preempted    int                   // number of this node's attempts that lost to a higher ballot
 	blocked      *blocked              // the genesis that stopped the last attempt, or nil
 
+	renamed      bool              // see Rename
 	joinCluster  cluster.ClusterID // cluster that this node asks to join
 	joinAddr     string            // member asked last
 	joinWait     int               // ticks until the next request to join

@@ -174,6 +174,8 @@ type Refusal struct {
 	Member cluster.ClusterID `json:"cluster_id"` // the refusing node's cluster, if any
 
 	Generation uint64 `json:"generation,omitempty"` // of that cluster
+	// Invites is the name of that cluster, for RefusedCluster, if the cluster expects the dialler as a member.
+	Invites string `json:"invites,omitempty"`
 }
 
 // Error implements error.

@@ -47,7 +47,7 @@ func (m *Member) Discovered(addrs []string) {
 func (v *View) newAddress(peer wire.Hello) bool {
 	id, addr := peer.Self.NodeID, peer.Self.PeerAddr
 	if !v.InCluster() {
-		return peer.Cluster == v.cfg.Cluster && !peer.ClusterID.IsZero() && peer.Self.Incarnation != v.cfg.Self.Incarnation
+		return peer.Cluster == v.Status.Cluster && !peer.ClusterID.IsZero() && peer.Self.Incarnation != v.cfg.Self.Incarnation
 	}
 	if peer.ClusterID != v.Status.ClusterID {
 		return false

@@ -12,7 +12,7 @@ import (
 // Hello returns the first message of this node on a connection.
 func (v *View) Hello() wire.Hello {
 	h := wire.Hello{
-		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.cfg.Cluster,
+		Protocol: wire.MinProtocol, MaxProtocol: wire.MaxProtocol, Cluster: v.Status.Cluster,
 		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault,
@@ -43,8 +43,12 @@ func (v *View) CheckPeer(peer wire.Hello, inbound bool) *wire.Refusal {
 	if code == "" {
 		return nil
 	}
-	return &wire.Refusal{Code: code, Reason: why, Index: index, From: v.cfg.Self, Member: v.Status.ClusterID,
+	r := &wire.Refusal{Code: code, Reason: why, Index: index, From: v.cfg.Self, Member: v.Status.ClusterID,
 		Generation: v.Status.Generation}
+	if code == wire.RefusedCluster && inbound {
+		r.Invites = v.invitation(peer)
+	}
+	return r
 }
 
 func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, why string, index uint64) {
@@ -65,9 +69,9 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 			peer.Self.Name, peer.Self.PeerAddr, peer.Epoch, self.PeerAddr, v.cfg.Epoch), 0
 	case peer.Self.Incarnation == self.Incarnation:
 		return wire.RefusedSelf, "this is the same node", 0
-	case peer.Cluster != v.cfg.Cluster:
+	case peer.Cluster != v.Status.Cluster:
 		return wire.RefusedCluster, fmt.Sprintf("it belongs to cluster %q, but %s belongs to %q; "+
-			"check the cluster names and the addresses", peer.Cluster, self.Name, v.cfg.Cluster), 0
+			"check the cluster names and the addresses", peer.Cluster, self.Name, v.Status.Cluster), 0
 	case inbound && peer.To != 0 && peer.To != self.NodeID:
 		return wire.RefusedNotMe, fmt.Sprintf("it expects member %s at this address, but this is %s (%s)",
 			peer.To, self.Name, self.NodeID), 0
@@ -91,7 +95,7 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	}
 	if !peer.ClusterID.IsZero() && peer.ClusterID != mine {
 		return wire.RefusedClusterID, fmt.Sprintf("it belongs to cluster %s, but %s belongs to %s; "+
-			"two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.cfg.Cluster), 0
+			"two clusters named %q can't be merged", peer.ClusterID, self.Name, mine, v.Status.Cluster), 0
 	}
 	if code, why = v.checkFeatures(peer); code != "" {
 		return code, why, 0

@@ -53,6 +53,9 @@ func (m *Member) Refused(r *wire.Refusal) {
 	if r.Code == wire.RefusedClusterID && r.From.Incarnation != m.cfg.Self.Incarnation {
 		m.OtherClusterSeen(r.From, r.Member)
 	}
+	if r.Code == wire.RefusedCluster && r.From.Incarnation != m.cfg.Self.Incarnation {
+		m.nameRefused(r)
+	}
 	if r.From.Incarnation == m.cfg.Self.Incarnation || r.Member.IsZero() || !mine.IsZero() && r.Member != mine {
 		return // not from another member of this cluster
 	}

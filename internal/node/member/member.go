@@ -19,13 +19,18 @@ type Config struct {
 	Self    wire.Identity
 	Epoch   uint64   // number of starts with this data directory
 	Boots   []string // a random ID of each of the last starts, newest first; not empty
-	Cluster string   // name of the cluster
+	Cluster string   // name of the cluster; may change, so other goroutines read View.Status.Cluster
 	Mode    formation.Mode
 	Seeds   []string
 	Expect  int      // number of founders, for formation.Dynamic
 	Nonce   []byte   // 16 random bytes
 	Version string   // version of the program, shown to peers
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
+
+	// ConfiguredCluster is set if the node keeps the name of its cluster. It is the name from the
+	// configuration, which Cluster may have replaced.
+	ConfiguredCluster string
+	AdoptClusterName  bool // see muster.Config
 
 	Features     cluster.Features // the features that this program supports
 	PeersTrusted bool             // every peer has shown a join token or a certificate of the configured authority

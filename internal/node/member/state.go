@@ -42,6 +42,9 @@ type StateStore interface {
 // State is the stored state of a node.
 type State struct {
 	formation.Durable
+	// Cluster is the name under which the member runs. It is saved only if the node keeps the name
+	// of its cluster; see [State.ClusterName].
+	Cluster string `json:"cluster_name,omitempty"`
 	// Begun is set once the node has a log and a snapshot. From then on it refuses to start
 	// without them.
 	Begun bool `json:"begun,omitempty"`
@@ -94,6 +97,9 @@ func (m *Member) store(next State) error {
 	if m.cfg.Features.Has(wire.FeatureToken) && m.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
 		// The node has founded or joined its cluster with the token, and must never do without it.
 		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
+	}
+	if m.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!m.state.Begun || m.state.Restored != nil) {
+		next.Cluster = m.cfg.Cluster
 	}
 	if err := m.disk.State.SaveState(next); err != nil {
 		return err

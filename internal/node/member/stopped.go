@@ -52,7 +52,7 @@ func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) e
 // damaged disk that can be read. alone is true if nothing on the disk indicates another member.
 // disk.Log may be nil.
 func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone bool) {
-	all := lastMembership(state, disk)
+	all := LastMembership(state, disk)
 	for _, m := range all.Members {
 		if m.Name != name {
 			addrs = append(addrs, m.PeerAddr)
@@ -68,8 +68,8 @@ func KnownPeers(name string, state *State, disk Disk) (addrs []string, alone boo
 	return addrs, alone
 }
 
-// lastMembership returns the newest membership that can be read from a damaged disk.
-func lastMembership(state *State, disk Disk) cluster.Membership {
+// LastMembership returns the newest membership that can be read from a disk, which may be damaged.
+func LastMembership(state *State, disk Disk) cluster.Membership {
 	img := disk.Snapshots.Newest()
 	if img != nil && disk.Log != nil && len(img.Membership.Members) > 0 {
 		if r, err := replica.Replay(img.Membership.Members[0], disk.Log, raftSnapshot(img)); err == nil {

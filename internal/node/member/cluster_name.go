@@ -1,0 +1,55 @@
+package member
+
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// This file lets a node use another cluster name than the configured one. See
+// muster.Config.KeepClusterName and muster.Config.AdoptClusterName.
+
+// ClusterName returns the name of the cluster that the node belongs to or has agreed to found. It
+// returns "" if the configured name applies.
+func (s *State) ClusterName() string {
+	switch {
+	case s.Restored != nil:
+		return ""
+	case s.Cluster != "":
+		return s.Cluster
+	case s.Backup != "":
+		return "" // a restored cluster runs under the name of its first start, which may not be in its genesis record
+	case s.Hint != nil:
+		return s.Hint.Cluster
+	}
+	g, _ := wire.DecodeGenesis(s.Genesis) // without a record, the name is empty
+	return g.Cluster
+}
+
+// invitation returns the name of this node's cluster if the cluster expects the peer, and "" otherwise. The
+// cluster expects a new node at an address that an operator has announced, and a member that has lost its disk.
+func (v *View) invitation(peer wire.Hello) string {
+	id, found := v.Membership.At(peer.Self.PeerAddr, 0)
+	old, isMember := v.Membership.Member(id)
+	if !found || !v.InCluster() || !peer.ClusterID.IsZero() || isMember && old.Name != peer.Self.Name {
+		return ""
+	}
+	return v.Status.Cluster
+}
+
+// nameRefused handles a peer's refusal of this node's cluster name.
+func (m *Member) nameRefused(r *wire.Refusal) {
+	switch {
+	case m.formation != nil:
+		if r.Invites == "" || !m.cfg.AdoptClusterName || !m.formation.Rename(r.Invites) {
+			return
+		}
+		m.runtime.Warn(fmt.Sprintf("this node takes the cluster name %q instead of %q", r.Invites, m.cfg.Cluster),
+			fmt.Errorf("%s at %s expects it as a member", r.From.Name, r.From.PeerAddr))
+		m.cfg.Cluster = r.Invites
+	case m.InCluster() && m.cfg.ConfiguredCluster != "" && m.state.Cluster == "" && r.Member == m.state.ClusterID:
+		// Earlier releases run under the configured name, even if the cluster was founded with another.
+		m.cfg.Cluster = m.cfg.ConfiguredCluster
+	}
+	m.publish()
+}

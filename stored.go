@@ -1,0 +1,35 @@
+package muster
+
+import (
+	"cmp"
+
+	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/node/member"
+)
+
+// useStored replaces the cluster name and the peer address in nc by those from the data directory,
+// as Config.KeepClusterName and Config.Readvertise ask.
+func (s *starting) useStored(nc *node.Config) {
+	if s.cfg.KeepClusterName {
+		var pin member.Pin
+		if s.disk.Pin != nil {
+			_, _ = s.disk.Pin.LoadPin(&pin) // the member reports a pin that can't be read
+		}
+		nc.ConfiguredCluster, nc.Cluster = nc.Cluster, cmp.Or(s.state.ClusterName(), pin.Cluster, nc.Cluster)
+		if nc.Cluster != nc.ConfiguredCluster {
+			s.cfg.Logger.Info("this node keeps the name of its cluster", "cluster", nc.Cluster, "configured", nc.ConfiguredCluster)
+		}
+	}
+	if s.cfg.Readvertise == nil || s.state.Restored != nil {
+		return
+	}
+	all := member.LastMembership(&s.state, s.disk.Disk)
+	self, _ := all.Member(nc.Self.NodeID)
+	if self.PeerAddr == "" {
+		return
+	}
+	if addr := s.cfg.Readvertise(self, all); addr != "" && addr != nc.Self.PeerAddr {
+		s.cfg.Logger.Info("this member advertises the address under which its cluster knows it", "addr", addr, "configured", nc.Self.PeerAddr)
+		nc.Self.PeerAddr = addr
+	}
+}
