@@ -127,7 +127,7 @@ type Config struct {
 	// ScrubInterval is the pause between two passes of the scrub, which reads all files of the data
 	// directory to find damage, at up to 8 MiB per second. Default 1 minute; negative: no scrub.
 	ScrubInterval time.Duration
-	// MaxCommandBytes is the maximum size of a command, at most 32 MiB. Default 4 MiB, or what
+	// MaxCommandBytes is the maximum size of a command, at most 33 MiB. Default 4 MiB, or what
 	// fits in MaxPendingBytes if that is less.
 	MaxCommandBytes int
 	// MaxPendingBytes limits the total size of this member's pending proposals, each of which

@@ -205,8 +205,8 @@ func (c Config) checkSizes(fault func(string, ...any)) {
 	if rate := c.SnapshotSendBytesPerSecond; rate != 0 && rate < minSendRate {
 		fault("Config.SnapshotSendBytesPerSecond %d: at least %d, or 0 for no limit", rate, minSendRate)
 	}
-	if c.MaxCommandBytes < 0 || c.MaxCommandBytes > 32<<20 {
-		fault("Config.MaxCommandBytes %d: want 1 byte to 32 MiB", c.MaxCommandBytes)
+	if c.MaxCommandBytes < 0 || c.MaxCommandBytes > 33<<20 {
+		fault("Config.MaxCommandBytes %d: want 1 byte to 33 MiB", c.MaxCommandBytes)
 	}
 	switch {
 	case c.MaxPendingBytes == 0:

@@ -84,7 +84,7 @@ func invalidFields(file string) []invalidValues {
 		{"ScrubInterval", nil, []any{60}},
 		{"SnapshotLogBytes", nil, []any{-1}},
 		{"SnapshotSendBytesPerSecond", nil, []any{-1, 99}},
-		{"MaxCommandBytes", nil, []any{-1, 32<<20 + 1}},
+		{"MaxCommandBytes", nil, []any{-1, 33<<20 + 1}},
 		{"MaxPendingBytes", nil, []any{int64(math.MinInt64), -1, 64}},
 		{"MaxPendingBytes", settings{"MaxCommandBytes": 1000}, []any{999}},
 		{"PeerTLS.CertFile", nil, []any{file}},

@@ -28,7 +28,8 @@ type Config struct {
 
 	// Listen is the address for clients, host:port. Several addresses are separated by
 	// commas. An address that begins with http:// speaks plain text even with TLS or
-	// Node.Token. An address that begins with unix:// or unixs:// is the file name of a
+	// Node.Token; if it is listed with https:// too, the port speaks both.
+	// An address that begins with unix:// or unixs:// is the file name of a
 	// Unix socket, without or with TLS. Default: 127.0.0.1:2379.
 	Listen string
 	// NoClientPort runs the server without Listen and Advertise. Only clients in this process
@@ -176,7 +177,7 @@ type Limits struct {
 	// etcd.
 	TxnOps int
 	// RequestBytes is the maximum size of a write. Default: 1.5 MiB, as in etcd. The
-	// maximum is 30 MiB.
+	// maximum is [MaxRequestBytes].
 	RequestBytes int
 	// ResponseBytes is the memory that responses above 32 KiB may use together until they are
 	// sent. Further requests for such responses wait. A response that is larger by itself is
@@ -192,9 +193,9 @@ type Limits struct {
 	QuotaBytes int64
 }
 
-// maxRequestBytes is the highest allowed value of Limits.RequestBytes. It leaves room for
-// headers in a log entry.
-const maxRequestBytes = 30 << 20
+// MaxRequestBytes is the highest allowed value of Limits.RequestBytes. A write is one entry of the
+// log, which must fit in one message between members.
+const MaxRequestBytes = 32 << 20
 
 // AutoCompaction deletes old revisions. At most one field may be set. The zero value
 // keeps all revisions.
@@ -309,8 +310,8 @@ func (c Config) validate() error {
 		return invalid("interval of watch progress (--watch-progress-notify-interval) %v: want a positive time", c.WatchProgressInterval)
 	case limits.TxnOps < 0:
 		return invalid("--max-txn-ops %d: want a positive number", limits.TxnOps)
-	case limits.RequestBytes < 0 || limits.RequestBytes > maxRequestBytes:
-		return invalid("--max-request-bytes %d: want 1 byte to 30 MiB (%d)", limits.RequestBytes, maxRequestBytes)
+	case limits.RequestBytes < 0 || limits.RequestBytes > MaxRequestBytes:
+		return invalid("--max-request-bytes %d: want 1 byte to 32 MiB (%d)", limits.RequestBytes, MaxRequestBytes)
 	case limits.ResponseBytes < 0:
 		return invalid("--response-memory-bytes %d: want a positive number", limits.ResponseBytes)
 	case keep.Period < 0 || keep.Revisions < 0 || keep.Period > 0 && keep.Revisions > 0:

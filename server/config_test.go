@@ -31,7 +31,7 @@ func TestParseAutoCompaction(t *testing.T) {
 		}
 	}
 	for _, bad := range []Config{
-		{AutoCompaction: AutoCompaction{Period: 1, Revisions: 1}}, {Limits: Limits{TxnOps: -1}}, {Limits: Limits{RequestBytes: 31 << 20}}, {Limits: Limits{RequestBytes: -1}},
+		{AutoCompaction: AutoCompaction{Period: 1, Revisions: 1}}, {Limits: Limits{TxnOps: -1}}, {Limits: Limits{RequestBytes: MaxRequestBytes + 1}}, {Limits: Limits{RequestBytes: -1}},
 	} {
 		if err := bad.withDefaults().validate(); !errors.Is(err, muster.ErrConfig) {
 			t.Errorf("%+v: %v, want %v", bad, err, muster.ErrConfig)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -21,17 +20,32 @@ type endpoint struct {
 	net.Listener        // nil before listen
 	addr         string // host:port, or the file of a Unix socket
 	unix, tls    bool
+	plainToo     bool // the address is listed with and without TLS
 }
 
 // endpoints parses Listen and ListenMetrics.
 func (c Config) endpoints() (clients, metrics []*endpoint, err error) {
 	if !c.NoClientPort {
 		clients, err = c.parseEndpoints("address to listen on for clients (--listen)", c.Listen)
+		clients = mergeSchemes(clients)
 	}
 	if err == nil && c.ListenMetrics != "" {
 		metrics, err = c.parseEndpoints("address to listen on for metrics (--listen-metrics)", c.ListenMetrics)
 	}
 	return clients, metrics, err
+}
+
+// mergeSchemes turns an address that is listed with and without TLS into one endpoint.
+func mergeSchemes(endpoints []*endpoint) (out []*endpoint) {
+	for _, e := range endpoints {
+		i := slices.IndexFunc(out, func(o *endpoint) bool { return o.addr == e.addr && o.tls != e.tls })
+		if i < 0 || strings.HasSuffix(e.addr, ":0") {
+			out = append(out, e)
+			continue
+		}
+		out[i].tls, out[i].plainToo = true, true
+	}
+	return out
 }
 
 func (c Config) parseEndpoints(what, list string) (out []*endpoint, err error) {
@@ -98,8 +112,7 @@ func listeners(endpoints []*endpoint) (out []net.Listener) {
 	return out
 }
 
-// open starts to listen. It replaces the file of a Unix socket if nobody listens on
-// it: a process that was killed leaves the file behind.
+// open starts to listen.
 func (e *endpoint) open(network address.Network) (net.Listener, error) {
 	if network.Listen != nil {
 		return network.Listen(e.addr)
@@ -107,20 +120,7 @@ func (e *endpoint) open(network address.Network) (net.Listener, error) {
 	if !e.unix {
 		return net.Listen("tcp", e.addr)
 	}
-	l, err := net.Listen("unix", e.addr)
-	if !errors.Is(err, address.ErrInUse) {
-		return l, err
-	}
-	if c, err := net.Dial("unix", e.addr); err == nil {
-		return nil, errors.Join(errors.New("another process listens there"), c.Close())
-	}
-	if fi, err := os.Lstat(e.addr); err != nil || fi.Mode()&os.ModeSocket == 0 {
-		return nil, errors.New("there is a file of that name, which is not a socket")
-	}
-	if err := os.Remove(e.addr); err != nil {
-		return nil, err
-	}
-	return net.Listen("unix", e.addr)
+	return address.ListenUnix(e.addr)
 }
 
 // advertised returns the addresses for clients, separated by commas. Addresses that
@@ -170,7 +170,9 @@ func (c *Config) enableTLS(authority *muster.Authority, clients, metrics []*endp
 		}
 	}
 	for _, e := range slices.Concat(clients, metrics) {
-		if e.tls {
+		if e.plainToo {
+			e.Listener = listener.WithOptionalTLS(e.Listener, config)
+		} else if e.tls {
 			e.Listener = listener.WithTLS(e.Listener, config)
 		}
 	}

@@ -283,6 +283,9 @@ func (s *Server) serve(clients, monitoring []*endpoint) {
 	if w := peerPortWarning(s.cfg.Node); w != "" {
 		s.log.Warn(w, "node", s.cfg.Node.Name)
 	}
+	if w := s.cfg.TLS.warning(); w != "" {
+		s.log.Warn(w, "node", s.cfg.Node.Name)
+	}
 	go s.stopWithNode()
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/pki"
@@ -42,6 +43,9 @@ type TLS struct {
 	// AllowedHostnames restricts clients to certificates that are valid for at least one of
 	// these host names. Default: no restriction.
 	AllowedHostnames []string
+	// AllowedCNs restricts clients to certificates with one of these common names. Default: no
+	// restriction.
+	AllowedCNs []string
 
 	MinVersion, MaxVersion string   // TLS1.2 or TLS1.3; default: from TLS1.2 to the newest version
 	CipherSuites           []string // for TLS 1.2, by the names of package tls; default: Go's choice
@@ -51,7 +55,7 @@ type TLS struct {
 func (f TLS) on() bool { return f.CertFile != "" || f.Auto || f.Source != nil }
 
 func (f TLS) port() certs.Port {
-	return certs.Port{Source: f.Source, Mutual: f.ClientAuth, Hostnames: f.AllowedHostnames, Files: certs.Files{
+	return certs.Port{Source: f.Source, Mutual: f.ClientAuth, Hostnames: f.AllowedHostnames, CommonNames: f.AllowedCNs, Files: certs.Files{
 		Cert: f.CertFile, Key: f.KeyFile,
 		ClientCert: f.ClientCertFile, ClientKey: f.ClientKeyFile,
 		CA: f.CAFile, Revoked: f.CRLFile,
@@ -63,7 +67,7 @@ func (f TLS) validate() error {
 	lo, loErr := tlsVersion(f.MinVersion)
 	hi, hiErr := tlsVersion(f.MaxVersion)
 	_, suitesErr := cipherSuites(f.CipherSuites)
-	checksClients := f.CRLFile != "" || len(f.AllowedHostnames) > 0
+	checksClients := f.CRLFile != "" || len(f.AllowedHostnames) > 0 || len(f.AllowedCNs) > 0
 	var errs []error
 	refuse := func(broken bool, format string, args ...any) {
 		if broken {
@@ -83,7 +87,8 @@ func (f TLS) validate() error {
 		refuse(f.ClientAuth && f.CAFile == "", "--tls-client-auth: name the authority that signs the clients' certificates with --tls-ca")
 	}
 	refuse(!f.ClientAuth && checksClients,
-		"--client-crl-file and --client-cert-allowed-hostname look at clients' certificates: ask for those with --tls-client-auth")
+		"--client-crl-file, --client-cert-allowed-cn and --client-cert-allowed-hostname look at clients' certificates: "+
+			"ask for those with --tls-client-auth")
 	for _, name := range f.Names {
 		refuse(!isHost(name), "--tls-names %q: want a host name or an IP address, without a scheme or a port", name)
 	}
@@ -116,18 +121,33 @@ var cipherAliases = map[string]string{
 	"TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305": "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
 }
 
-// cipherSuites returns the IDs of the named cipher suites of TLS 1.2. Package tls
-// must consider them secure.
+// cipherSuites returns the IDs of the named cipher suites of TLS 1.2. As in etcd, they
+// may be insecure; see [TLS.warning].
 func cipherSuites(names []string) (ids []uint16, err error) {
+	known := slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites())
 	for _, name := range names {
 		name = cmp.Or(cipherAliases[name], name)
-		i := slices.IndexFunc(tls.CipherSuites(), func(c *tls.CipherSuite) bool { return c.Name == name })
+		i := slices.IndexFunc(known, func(c *tls.CipherSuite) bool { return c.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("%q is not a known and secure cipher suite", name)
+			return nil, fmt.Errorf("%q is not a known cipher suite", name)
 		}
-		ids = append(ids, tls.CipherSuites()[i].ID)
+		ids = append(ids, known[i].ID)
 	}
 	return ids, nil
+}
+
+// warning returns a warning if clients may choose an insecure cipher suite, or "".
+func (f TLS) warning() string {
+	var weak []string
+	for _, c := range tls.InsecureCipherSuites() {
+		if f.on() && slices.Contains(f.CipherSuites, c.Name) {
+			weak = append(weak, c.Name)
+		}
+	}
+	if len(weak) == 0 {
+		return ""
+	}
+	return "--cipher-suites allows suites with known weaknesses; remove them unless a client needs them: " + strings.Join(weak, ", ")
 }
 
 // check returns an error if the files or the source can't be used.
@@ -171,6 +191,6 @@ func (f TLS) forClient() (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("this member can't load its certificates: %w", err)
 	}
-	own.Revoked, own.Hostnames = nil, nil // these restrict clients, not members
+	own.Revoked, own.Hostnames, own.CommonNames = nil, nil, nil // these restrict clients, not members
 	return own.ClientConfig(tls.VersionTLS12, ""), nil
 }

@@ -106,7 +106,11 @@ func (s *Splitter) accept(ctx context.Context, port net.Listener) {
 // sniff finds out the protocol of a connection and passes the connection on. If ctx ends
 // first, it closes the connection.
 func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
-	keep := context.AfterFunc(ctx, func() { c.Close() })
+	accepted := c
+	keep := context.AfterFunc(ctx, func() { accepted.Close() })
+	if optional, ok := c.(*optionalConn); ok {
+		c = optional.decide()
+	}
 	out, to, err := s.identify(c)
 	switch {
 	case !keep():

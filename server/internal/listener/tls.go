@@ -13,7 +13,12 @@ import (
 // connection does the handshake. config returns the configuration for one handshake;
 // it fails if this server's own files can't be used.
 func WithTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, error)) net.Listener {
-	return tlsListener{l, &tls.Config{
+	return tlsListener{l, serverConfig(config)}
+}
+
+// serverConfig returns a configuration that calls config for each handshake.
+func serverConfig(config func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.Config {
+	return &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			if c, ok := hello.Conn.(*offeringConn); ok {
@@ -25,7 +30,7 @@ func WithTLS(l net.Listener, config func(*tls.ClientHelloInfo) (*tls.Config, err
 			}
 			return c, nil
 		},
-	}}
+	}
 }
 
 type tlsListener struct {
