@@ -45,6 +45,7 @@ func parseServe(args []string, env map[string]string, etcd *container.Settings) 
 		err = set.Parse(args)
 	} else if result, err = etcd.Parse(args, set); err == nil {
 		flags.SetRootPassword(etcd.RootPassword)
+		result.Configure(flags.NodeConfig())
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}
 	if err != nil {
@@ -84,12 +85,22 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 				return exit.Usagef("%w", err)
 			}
 			flags.EtcdFlags, flags.EtcdWALDir = true, result.WALDir
+			if result.Discover != nil {
+				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(a.err, text) }); err != nil {
+					return err
+				}
+			}
 			warnings := result.Notes
+			if warning, err := forceNewCluster(cmd.Context(), flags.NodeConfig().DataDir, result.ForceNew); err != nil {
+				return a.explainVolume(err)
+			} else if warning != "" {
+				warnings = append(warnings, warning)
+			}
 			if len(result.Ignored) > 0 {
 				warnings = append(warnings, "these flags of etcd have no effect: "+strings.Join(result.Ignored, " "))
 			}
-			if err = a.serve(cmd.Context(), flags, warnings); result.JoinsNobody && errors.Is(err, muster.ErrNoWay) {
-				return exit.Usagef("%w", etcdflags.ErrNobodyToJoin)
+			if err = a.serve(cmd.Context(), flags, warnings); result.NoCluster != nil && errors.Is(err, muster.ErrNoWay) {
+				return exit.Usagef("%w", result.NoCluster)
 			}
 			return a.explainVolume(err)
 		},

@@ -56,7 +56,7 @@ func TestClusterByEtcdsFlags(t *testing.T) {
 	fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
 	eventually(t, "b", ask(3, "get", "a")...)
 	fourth.signals <- os.Interrupt
-	if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "--initial-cluster-state (MUSTER_JOIN_ONLY=true") {
+	if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "MUSTER_JOIN_ONLY=true prevents") {
 		t.Fatalf("exit %d, %s", code, fourth.stderr.String())
 	}
 }

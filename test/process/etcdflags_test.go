@@ -48,7 +48,7 @@ func TestInitialClusterStateIsIgnored(t *testing.T) {
 		m.asEtcd("existing", three...)
 	}
 	ready(t, three...)
-	if log := ms[0].Output(); !strings.Contains(log, "no effect: --initial-cluster-state (MUSTER_JOIN_ONLY=true") {
+	if log := ms[0].Output(); !strings.Contains(log, "MUSTER_JOIN_ONLY=true prevents") {
 		t.Errorf("not said: %s", log)
 	}
 	c := dial(t, three...)

@@ -1,9 +1,6 @@
 package etcdflags
 
 import (
-	"errors"
-	"fmt"
-	"maps"
 	"net"
 	"net/url"
 	"slices"
@@ -21,17 +18,21 @@ const (
 // urls parses a list of URLs. If one is wrong, it records an error and returns nil.
 func (t *translator) urls(flag, list string) []*url.URL {
 	var all []*url.URL
-	for _, s := range strings.Split(list, ",") {
-		u, err := url.Parse(strings.TrimSpace(s))
+	items := split(list)
+	if len(items) == 0 {
+		items = []string{list}
+	}
+	for _, s := range items {
+		u, err := url.Parse(s)
 		switch {
 		case err != nil:
 			t.errorf("--%s: %w", flag, err)
 			return nil
-		case isSocket(u) && !strings.Contains(flag, "client"):
-			t.errorf("--%s %s: members can't use Unix sockets among themselves; use an address such as http://127.0.0.1:2380", flag, s)
-			return nil
-		case isSocket(u) && u.Host+u.Path != "":
-			u.Host, u.Path = u.Host+u.Path, "" // the file name
+		case isSocket(u) && u.Opaque+u.Host+u.Path != "":
+			u.Host, u.Opaque, u.Path = u.Opaque+u.Host+u.Path, "", "" // the file name
+			if strings.Contains(flag, "peer") || flag == "initial-cluster" {
+				u.Host = t.sockets.add(u.Host)
+			}
 		case u.Scheme != "http" && u.Scheme != "https" || u.Port() == "" || u.Path != "" && u.Path != "/":
 			t.errorf("--%s %q: want http://HOST:PORT or https://HOST:PORT", flag, s)
 			return nil
@@ -49,6 +50,8 @@ func (t *translator) urls(flag, list string) []*url.URL {
 }
 
 func isSocket(u *url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" }
+
+func isSecure(u *url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
 
 // advertised replaces an unspecified host, such as 0.0.0.0, by an address of this
 // machine: others can't connect to 0.0.0.0, but many manifests advertise it.
@@ -79,7 +82,8 @@ func firstGlobal(addrs []net.Addr) string {
 	return found
 }
 
-func (t *translator) clientAddresses() {
+// clientAddresses sets the addresses for clients and for metrics. It reports whether one of them uses TLS.
+func (t *translator) clientAddresses() (secure bool) {
 	listen := t.urls("listen-client-urls", t.valueOr("listen-client-urls", clientURL))
 	advertise := listen[:min(len(listen), 1)]
 	if more := t.given["listen-client-http-urls"]; more != "" {
@@ -88,22 +92,46 @@ func (t *translator) clientAddresses() {
 	if a := t.given["advertise-client-urls"]; a != "" {
 		advertise = t.urls("advertise-client-urls", a)
 	}
-	var addrs, advertised []string
-	for _, u := range listen {
-		if a := u.Scheme + "://" + u.Host; !slices.Contains(addrs, a) {
-			addrs = append(addrs, a)
+	var advertised []string
+	for _, u := range advertise {
+		if isSocket(u) || u.Port() != "0" { // else the server advertises the port that the system chooses
+			advertised = append(advertised, u.Scheme+"://"+t.advertised("advertise-client-urls", u))
 		}
 	}
-	for _, u := range advertise {
-		advertised = append(advertised, u.Scheme+"://"+t.advertised("advertise-client-urls", u))
-	}
-	t.set("listen", strings.Join(addrs, ","))
+	t.set("listen", join(listen))
 	t.set("advertise", strings.Join(advertised, ","))
-	t.copyGiven("listen-metrics-urls")
+	if list := t.given["listen-metrics-urls"]; list != "" {
+		metrics := t.urls("listen-metrics-urls", list)
+		t.set("listen-metrics", join(metrics))
+		listen = slices.Concat(listen, metrics)
+	}
+	return slices.ContainsFunc(listen, isSecure)
 }
 
-// clientSecurity sets the flags for TLS on the client port.
-func (t *translator) clientSecurity() {
+// join returns a list of URLs without duplicates.
+func join(urls []*url.URL) string {
+	var list []string
+	for _, u := range urls {
+		if a := u.Scheme + "://" + u.Host; !slices.Contains(list, a) {
+			list = append(list, a)
+		}
+	}
+	return strings.Join(list, ",")
+}
+
+// clientChecks are the flags that restrict the certificates of clients.
+var clientChecks = []string{"client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn"}
+
+// clientSecurity sets the flags for TLS on the client port. As in etcd, they have no effect unless
+// an address uses TLS.
+func (t *translator) clientSecurity(secure bool) {
+	verify := t.isTrue("client-cert-auth")
+	if !secure {
+		t.ignore("no address for clients has https, so clients connect without TLS", append([]string{
+			"cert-file", "key-file", "client-cert-file", "client-key-file", "auto-tls", "trusted-ca-file", "client-cert-auth",
+		}, clientChecks...)...)
+		return
+	}
 	hasCert, ca := t.given["cert-file"] != "", t.given["trusted-ca-file"]
 	t.copyGiven("cert-file", "key-file")
 	if hasCert {
@@ -113,13 +141,14 @@ func (t *translator) clientSecurity() {
 		t.ignore("there is no --cert-file", "client-cert-file", "client-key-file")
 	}
 	switch {
-	case ca == "" && !t.isTrue("client-cert-auth"):
-	case !hasCert && !t.isTrue("auto-tls"):
-		t.ignore("there is no --cert-file, so clients connect without TLS", "trusted-ca-file", "client-cert-auth")
+	case !hasCert && !t.isTrue("auto-tls"): // the server reports that https needs a certificate
+	case ca == "" && !verify:
+		t.ignore("without --trusted-ca-file, clients show no certificate", clientChecks...)
 	case ca == "":
 		t.errorf("--client-cert-auth requires --trusted-ca-file with the certificate of the authority that signs the clients' certificates")
 	default:
 		t.copyGiven("trusted-ca-file")
+		t.copyGiven(clientChecks...)
 		t.set("tls-client-auth", "true")
 	}
 }
@@ -127,34 +156,29 @@ func (t *translator) clientSecurity() {
 // peers sets the flags for the connections between members, and for how the member
 // finds its cluster.
 func (t *translator) peers() {
-	failures := len(t.errs)
-	listen := t.urls("listen-peer-urls", t.valueOr("listen-peer-urls", peerURL))
-	members, listed := t.initialCluster()
-	own := t.ownURL(listed)
-	if len(t.errs) > failures {
+	t.peerListen = t.urls("listen-peer-urls", t.valueOr("listen-peer-urls", peerURL))
+	if t.peerListen == nil {
 		return
 	}
 	var addrs []string
-	for _, u := range listen {
-		if u.Scheme != listen[0].Scheme {
-			t.errorf("--listen-peer-urls %s: members use TLS for all connections or for none: use only http or only https",
-				t.given["listen-peer-urls"])
+	for _, u := range t.peerListen {
+		if u.Scheme != t.peerListen[0].Scheme {
+			t.errorf("--listen-peer-urls %s: members use TLS for all connections or for none, and either TCP or Unix sockets: "+
+				"use only http or only https", t.given["listen-peer-urls"])
 			return
 		}
-		addrs = append(addrs, u.Host)
+		if !slices.Contains(addrs, u.Host) {
+			addrs = append(addrs, u.Host)
+		}
 	}
 	t.set("peer-listen", strings.Join(addrs, ","))
-	if own.Port() != "0" { // else the system chooses the port
-		t.set("peer-advertise", own.Host)
-	}
-	if strings.Contains(t.given["initial-advertise-peer-urls"], ",") {
-		t.note("of --initial-advertise-peer-urls, only %s is advertised to the other members", own)
-	}
-	t.seeds(members, listed, own)
-	if listen[0].Scheme == "https" {
+	if isSecure(t.peerListen[0]) {
 		t.peerSecurity()
 	} else {
 		t.ignore("--listen-peer-urls has http, so members connect without TLS", append(peerFiles, "peer-auto-tls")...)
+	}
+	if !t.planDiscovery() {
+		t.cluster()
 	}
 }
 
@@ -162,107 +186,6 @@ func (t *translator) peers() {
 var peerFiles = []string{
 	"peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-client-cert-file", "peer-client-key-file",
 	"peer-crl-file", "peer-cert-allowed-cn", "peer-cert-allowed-hostname",
-}
-
-// initialCluster parses --initial-cluster. It returns one address of each member, by
-// name, and all URLs of this member.
-func (t *translator) initialCluster() (members map[string]string, own []*url.URL) {
-	members = map[string]string{}
-	for _, part := range strings.Split(t.given["initial-cluster"], ",") {
-		if part = strings.TrimSpace(part); part == "" {
-			continue
-		}
-		name, addr, ok := strings.Cut(part, "=")
-		if !ok || name == "" {
-			t.errorf("--initial-cluster %q: want NAME=http://HOST:PORT for each member, separated by commas", t.given["initial-cluster"])
-			return nil, nil
-		}
-		urls := t.urls("initial-cluster", addr)
-		if urls == nil {
-			return nil, nil
-		}
-		if name == t.valueOr("name", "default") {
-			urls[0].Host = t.advertised("initial-cluster", urls[0])
-			own = append(own, urls[0])
-		}
-		if members[name] == "" {
-			members[name] = urls[0].Host
-		}
-	}
-	return members, own
-}
-
-// ownURL returns the single peer URL that this member advertises. It prefers a URL from the
-// argument, which holds this member's URLs in --initial-cluster.
-func (t *translator) ownURL(listed []*url.URL) *url.URL {
-	flag := "initial-advertise-peer-urls"
-	switch {
-	case t.given[flag] != "":
-	case len(listed) > 0:
-		return listed[0]
-	default:
-		flag = "listen-peer-urls"
-	}
-	urls := t.urls(flag, t.valueOr(flag, peerURL))
-	for _, u := range urls {
-		u.Host = t.advertised(flag, u)
-	}
-	for _, l := range listed {
-		if slices.ContainsFunc(urls, func(u *url.URL) bool { return sameAddress(u, l) }) {
-			return l
-		}
-	}
-	if len(urls) == 0 {
-		return nil
-	}
-	return urls[0]
-}
-
-// sameAddress reports whether two URLs have the same host and port. It does not resolve
-// names, but treats localhost and all loopback addresses as equal.
-func sameAddress(a, b *url.URL) bool {
-	host := func(u *url.URL) string {
-		if ip := net.ParseIP(u.Hostname()); ip != nil && ip.IsLoopback() {
-			return "localhost"
-		}
-		return u.Hostname()
-	}
-	return a.Port() == b.Port() && host(a) == host(b)
-}
-
-// seeds translates --initial-cluster into muster's --seeds, or into --single if a new
-// cluster has only this member. members maps names to peer addresses. The last two
-// arguments are this member's URLs in --initial-cluster and its advertised URL.
-//
-// With several members, --initial-cluster-state is ignored: a node founds a cluster only if
-// all seeds agree.
-func (t *translator) seeds(members map[string]string, listed []*url.URL, own *url.URL) {
-	name, state := t.valueOr("name", "default"), t.given["initial-cluster-state"]
-	switch state {
-	case "":
-	case "new":
-		t.Ignored = append(t.Ignored, "--initial-cluster-state")
-	case "existing":
-		t.Ignored = append(t.Ignored, "--initial-cluster-state (MUSTER_JOIN_ONLY=true prevents the node from founding a cluster)")
-	default:
-		t.errorf("--initial-cluster-state %q: want new or existing", state)
-	}
-	if t.given["initial-cluster"] != "" && !slices.ContainsFunc(listed, func(u *url.URL) bool { return u.Host == own.Host }) {
-		t.errorf("--initial-cluster must contain %s=%s, the --name and --initial-advertise-peer-urls of this member", name, own)
-	}
-	members[name] = own.Host
-	var addrs []string
-	for _, n := range slices.Sorted(maps.Keys(members)) {
-		addrs = append(addrs, members[n])
-	}
-	switch {
-	case len(addrs) > 1:
-		t.set("seeds", strings.Join(addrs, ","))
-	case state == "existing":
-		t.JoinsNobody = true
-	default:
-		t.set("single", "true")
-	}
 }
 
 // peerSecurity sets the flags for TLS between members. As in etcd, certificate files
@@ -287,21 +210,4 @@ func (t *translator) peerSecurity() {
 		t.set("peer-tls-system-roots", "true") // as in etcd
 	}
 	t.copyGiven(peerFiles...)
-}
-
-// RestoreSeeds translates the flag --initial-cluster of `etcdutl snapshot restore` into peer
-// addresses, separated by commas. name is the member that is restored. The result is "" if no
-// other member is listed.
-func RestoreSeeds(initialCluster, name string) (string, error) {
-	t := &translator{given: map[string]string{"initial-cluster": initialCluster, "name": name}}
-	members, own := t.initialCluster()
-	switch {
-	case len(t.errs) > 0:
-		return "", errors.Join(t.errs...)
-	case len(own) == 0:
-		return "", fmt.Errorf("--initial-cluster has no member named %q: set --name to one of its members", name)
-	case len(members) == 1:
-		return "", nil
-	}
-	return strings.Join(slices.Sorted(maps.Values(members)), ","), nil
 }

@@ -4,17 +4,20 @@ package etcdflags
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 )
 
@@ -25,19 +28,22 @@ var (
 	ErrVersion = errors.New("version requested")
 )
 
-// ErrNobodyToJoin means that a node must join an existing cluster but knows no other
-// member's address. Founding a cluster instead would be unsafe: a node that lost its disk
-// would create a second, empty cluster.
-var ErrNobodyToJoin = errors.New("--initial-cluster-state is existing, but --initial-cluster lists only this member, " +
-	"so there is nobody to join: add a member of the cluster to --initial-cluster, " +
-	"or leave out --initial-cluster-state to found a cluster of one")
-
-// Result holds the warnings that [Parse] has for the user.
+// Result is what [Parse] returns besides the flags of `muster serve`.
 type Result struct {
-	Notes       []string // for the log
-	Ignored     []string // flags that were given and have no effect
-	WALDir      string   // --wal-dir
-	JoinsNobody bool     // see [ErrNobodyToJoin]
+	Notes   []string // for the log
+	Ignored []string // flags that were given and have no effect
+	WALDir  string   // --wal-dir
+
+	// NoCluster says why the flags describe no cluster to found or join, or is nil. It is an
+	// error only if the node turns out not to be a member.
+	NoCluster error
+	// ForceNew is the value of --force-new-cluster.
+	ForceNew bool
+	// Discover finds the initial members, and sets the flags for them. It is nil without etcd's flags for
+	// discovery. It calls report with what it waits for, and may change the other fields.
+	Discover func(ctx context.Context, report func(string)) error
+	// Configure sets the fields of the node's configuration that have no flag.
+	Configure func(*muster.Config)
 }
 
 // translator sets the flags of `muster serve`.
@@ -47,6 +53,11 @@ type translator struct {
 	hasToken bool // the environment has muster's token, with which the cluster issues certificates
 	errs     []error
 	Result
+
+	started    bool       // the data directory is not new
+	peerListen []*url.URL // --listen-peer-urls
+	peerAddr   string     // the peer address that the flags state, or "" if they state none
+	sockets    sockets
 }
 
 // Parse translates etcd's arguments and environment variables, and stores the result in the
@@ -56,7 +67,8 @@ type translator struct {
 // If there is a configuration file, edit may change the settings that were read from the
 // file. Their keys are the names of etcd's flags.
 func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func(map[string]string)) (*Result, error) {
-	t := &translator{given: map[string]string{}, serve: serve}
+	t := &translator{given: map[string]string{}, serve: serve, sockets: sockets{}}
+	t.Configure = t.configure
 	t.hasToken = env["MUSTER_TOKEN"] != "" || env["MUSTER_TOKEN_FILE"] != ""
 	set := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
@@ -65,9 +77,18 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 		if t.isBool(name) {
 			define = set.BoolFunc
 		}
-		store := func(v string) error { t.given[name] = v; return nil }
+		store := func(v string) error {
+			if name == "feature-gates" { // the only flag whose values add up
+				v = t.given[name] + "," + v
+			}
+			t.given[name] = v
+			return nil
+		}
 		define(name, "", store)
 		define("experimental-"+name, "", store)
+	}
+	for _, name := range obsolete {
+		set.BoolFunc(name, "", func(string) error { t.Ignored = append(t.Ignored, "--"+name); return nil })
 	}
 	file := set.String("config-file", env["ETCD_CONFIG_FILE"], "")
 	version := set.Bool("version", false, "")
@@ -104,7 +125,7 @@ func (t *translator) isBool(name string) bool {
 	if flag, _ := equivalent(name); flag != "" && name != "feature-gates" {
 		return t.serve.Lookup(flag).Value.Type() == "bool"
 	}
-	return slices.Contains(ignoredBools, name) || name == "force-new-cluster"
+	return slices.Contains(ignoredBools, name) || name == "force-new-cluster" || strings.HasPrefix(name, "discovery-insecure-")
 }
 
 // environment reads the variables ETCD_... for flags that are not on the command line.
@@ -138,38 +159,27 @@ func (t *translator) translate() {
 		switch {
 		case refused[name] != "" && v != "" && !isFalse(v):
 			t.errorf("--%s is not supported: %s", name, strings.ReplaceAll(refused[name], "`", ""))
-		case slices.Contains(ignored, name) && name != "initial-cluster-state" || slices.Contains(ignoredBools, name):
+		case slices.Contains(ignored, name) || slices.Contains(ignoredBools, name):
 			t.Ignored = append(t.Ignored, "--"+name)
-		case slices.Contains(sameFlags, name):
+		case slices.Contains(sameFlags, name) && v != "":
 			t.copy(name)
 		}
 	}
 	t.identity()
-	t.clientAddresses()
-	t.clientSecurity()
+	t.clientSecurity(t.clientAddresses())
 	t.peers()
 	t.featureGates()
 	t.logging()
+	t.ForceNew = t.isTrue("force-new-cluster")
 	t.set("distributed-tracing-service-name", t.valueOr("distributed-tracing-service-name", "etcd"))
 }
 
-// copy sets muster's equivalent of an etcd flag to the value that the user gave. It adds
-// the unit to a duration that etcd takes as a plain number.
-func (t *translator) copy(name string) {
-	flag, _ := equivalent(name)
-	v := t.given[name]
-	if t.serve.Lookup(flag).Value.Type() == "duration" && v != "" && strings.Trim(v, "0123456789") == "" {
-		switch name {
-		case "heartbeat-interval", "election-timeout":
-			v += "ms"
-		case "auth-token-ttl":
-			v += "s"
-		default:
-			v += "ns" // in configuration files
-		}
-	}
-	if err := t.serve.Set(flag, v); err != nil {
-		t.errorf("--%s %q: %w", name, t.given[name], config.ValueError(err))
+// configure implements [Result.Configure].
+func (t *translator) configure(c *muster.Config) {
+	c.KeepClusterName, c.AdoptClusterName = true, t.given["initial-cluster-state"] == "existing"
+	c.Readvertise = t.readvertise
+	if isSocket(t.peerListen[0]) {
+		c.Network = t.sockets
 	}
 }
 
@@ -208,48 +218,7 @@ func (t *translator) identity() {
 	t.set("name", name)
 	t.set("data-dir", dir)
 	t.set("cluster", t.valueOr("initial-cluster-token", "etcd-cluster"))
-	t.WALDir = t.given["wal-dir"]
-}
-
-// featureGates reads a list such as InitialCorruptCheck=true,OtherGate=false.
-func (t *translator) featureGates() {
-	var noEffect []string
-	for _, gate := range strings.Split(t.given["feature-gates"], ",") {
-		name, v, _ := strings.Cut(strings.TrimSpace(gate), "=")
-		on, err := strconv.ParseBool(v)
-		switch {
-		case name == "":
-		case err != nil:
-			t.errorf("--feature-gates %q: want NAME=true or NAME=false, separated by commas", gate)
-		case name != "InitialCorruptCheck":
-			noEffect = append(noEffect, name)
-		case t.given["initial-corrupt-check"] == "":
-			t.set("initial-corrupt-check", strconv.FormatBool(on))
-		}
-	}
-	if len(noEffect) > 0 {
-		t.Ignored = append(t.Ignored, "--feature-gates "+strings.Join(noEffect, ","))
-	}
-}
-
-func (t *translator) logging() {
-	if level := t.given["log-level"]; level == "dpanic" || level == "panic" || level == "fatal" {
-		t.set("log-level", "error")
-	} else {
-		t.copyGiven("log-level")
-	}
-	if outputs := t.given["log-outputs"]; outputs != "" {
-		list := strings.Split(outputs, ",")
-		for i, o := range list {
-			if o == "default" || o == "systemd/journal" {
-				list[i] = "stderr"
-			}
-		}
-		t.set("log-outputs", strings.Join(list, ","))
-	}
-	if t.given["log-format"] != "console" {
-		t.copyGiven("log-format")
-	}
+	t.WALDir, t.started = t.given["wal-dir"], hasStarted(dir)
 }
 
 // valueOr returns the value of an etcd flag, or def if the flag is not set.

@@ -27,9 +27,17 @@ func parse(t *testing.T, environ []string, args ...string) (*Result, flags, erro
 	if err != nil {
 		return r, flags{}, err
 	}
+	if r.Discover != nil {
+		if err := r.Discover(t.Context(), func(string) {}); err != nil {
+			return r, flags{}, err
+		}
+	}
+	r.Configure(f.NodeConfig())
 	cfg, err := f.ServerConfig(nil)
 	return r, flags{cfg, f}, err
 }
+
+const secureClients = "--listen-client-urls=https://127.0.0.1:2379"
 
 // flags are those of `muster serve`, and the configuration that they stand for.
 type flags struct {
@@ -76,7 +84,7 @@ func TestInitialClusterIsTheSeeds(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		if cfg.Node.Single != tt.single || cfg.Node.JoinOnly || r.JoinsNobody != tt.nobody ||
+		if cfg.Node.Single != tt.single || cfg.Node.JoinOnly || (r.NoCluster == errNobodyToJoin) != tt.nobody ||
 			strings.Join(cfg.Node.Seeds, ",") != tt.seeds || cfg.Node.PeerListen != "0.0.0.0:2380" || cfg.Node.PeerAdvertise != "h1:2380" {
 			t.Errorf("%s: %+v", name, cfg)
 		}
@@ -183,14 +191,14 @@ func TestEtcdsFlagsThatCantBeHad(t *testing.T) {
 		{"-nonsense", []string{"--nonsense"}},
 		{"\"gateway\" is not a flag", []string{"gateway", "start"}},
 		{"--discovery is not supported", []string{"--discovery=http://d"}},
-		{"recover force-new", []string{"--force-new-cluster"}},
+		{"exclude each other", []string{"--discovery-srv=example.org", "--initial-cluster=default=http://h1:1"}},
 		{"or set --peer-auto-tls", []string{"--listen-peer-urls=https://127.0.0.1:1"}},
 		{"requires --peer-trusted-ca-file", []string{"--listen-peer-urls=https://127.0.0.1:1",
 			"--peer-cert-file=c", "--peer-key-file=k", "--peer-client-cert-auth"}},
-		{"--trusted-ca-file", []string{"--cert-file=c", "--key-file=k", "--client-cert-auth"}},
-		{"--trusted-ca-file", []string{"--cert-file=c", "--key-file=k", "--client-cert-auth=True"}},
+		{"--trusted-ca-file", []string{secureClients, "--cert-file=c", "--key-file=k", "--client-cert-auth"}},
+		{"--trusted-ca-file", []string{secureClients, "--cert-file=c", "--key-file=k", "--client-cert-auth=True"}},
 		{"only http or only https", []string{"--listen-peer-urls=http://127.0.0.1:1,https://127.0.0.1:2"}},
-		{"can't use Unix sockets", []string{"--listen-peer-urls=unix://localhost:1"}},
+		{"for two members", []string{"--initial-cluster=default=http://localhost:2380,b=http://localhost:2380"}},
 		{"want http://HOST:PORT", []string{"--listen-client-urls=localhost:2379"}},
 		{"must contain b=http://localhost:2380", []string{"--name=b", "--initial-cluster=a=http://localhost:2380"}},
 		{"want new or existing", []string{"--initial-cluster-state=old"}},
@@ -216,6 +224,7 @@ heartbeat-interval: 200
 election-timeout: 2000
 initial-cluster: a=http://localhost:2380,b=http://localhost:2480
 log-outputs: [stderr]
+listen-client-urls: https://127.0.0.1:2379
 client-transport-security:
   cert-file: c
   key-file: k
@@ -286,11 +295,9 @@ discovery-config: {token: "", client: {endpoints: []}}
 		"- name\n":                       ":1: want lines of",
 		"peer-transport-security: [a]\n": ":1: peer-transport-security: want lines of",
 		"a: *b\n":                        "unknown anchor",
-		"discovery-config: {client: {endpoints: [h:1]}}\n": "--discovery-endpoints " +
-			"is not supported",
-		"name: a\nclient-transport-security:\n  allowed-cn: [a]\n": ":3: client-transport-security." +
-			"allowed-cn is not supported",
-		"client-transport-security: {cert-file: c, key-file: k, client-cert-auth: true, trusted-ca: ca}": "--trusted-ca-file",
+		"discovery-config: {client: {endpoints: [h:1]}}\n": "set both, or none",
+		"listen-client-urls: https://127.0.0.1:1\n" +
+			"client-transport-security: {cert-file: c, key-file: k, client-cert-auth: true, trusted-ca: ca}": "--trusted-ca-file",
 	} {
 		if _, _, err := parseFile(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

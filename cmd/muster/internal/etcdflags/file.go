@@ -3,7 +3,9 @@ package etcdflags
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -15,12 +17,15 @@ import (
 var sections = map[string]string{
 	"client-transport-security": "", "peer-transport-security": "peer-",
 	"socket-options": "socket-", "discovery-config": "discovery-", "discovery-config.client": "discovery-",
+	"discovery-config.client.secure": "discovery-", "discovery-config.client.auth": "discovery-",
 }
 
 // otherNames maps a key of the configuration file to its flag, for keys where the flag
 // is not the section's prefix plus the key.
 var otherNames = map[string]string{
 	"client-transport-security.allowed-hostname": "client-cert-allowed-hostname",
+	"client-transport-security.allowed-cn":       "client-cert-allowed-cn",
+	"discovery-config.client.auth.username":      "discovery-user",
 	"peer-transport-security.allowed-hostname":   "peer-cert-allowed-hostname",
 	"peer-transport-security.allowed-cn":         "peer-cert-allowed-cn",
 }
@@ -70,10 +75,6 @@ func (f *file) section(name string, n *yaml.Node) {
 		switch {
 		case key.Tag == "!!merge":
 			f.section(name, v)
-		case path == "client-transport-security.allowed-cn":
-			if text != "" || !ok {
-				f.fail(key, "%s is not supported; use allowed-hostname to limit who may connect", path)
-			}
 		case !slices.Contains(Names(), flag):
 			f.unknown = append(f.unknown, fmt.Sprintf("%s (line %d%s)", path, key.Line, suggest(name, key.Value)))
 		case !ok:
@@ -82,9 +83,18 @@ func (f *file) section(name string, n *yaml.Node) {
 			if f.isBool(flag) {
 				text = config.NormalizeBool(text)
 			}
+			// Helm writes large integers as 8.589934592e+09.
+			if n, err := strconv.ParseFloat(text, 64); v.Tag == "!!float" && err == nil && n == math.Trunc(n) && isNumber(flag) {
+				text = strconv.FormatFloat(n, 'f', 0, 64)
+			}
 			f.given[flag] = text // as in etcd, the last of several values counts
 		}
 	}
+}
+
+// isNumber reports whether a flag may have a number as its value, as opposed to a name.
+func isNumber(flag string) bool {
+	return slices.Contains(sameFlags, flag) && flag != "distributed-tracing-instance-id"
 }
 
 // suggest returns a hint if an unknown key looks like a mistyped key of the section.

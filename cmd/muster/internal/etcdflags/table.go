@@ -13,7 +13,7 @@ import (
 var sameFlags = strings.Fields(`
 	heartbeat-interval election-timeout quota-backend-bytes max-txn-ops max-request-bytes max-concurrent-streams
 	grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout enable-grpc-gateway
-	auto-compaction-retention auto-compaction-mode client-crl-file client-cert-allowed-hostname
+	auto-compaction-retention auto-compaction-mode
 	cipher-suites cors host-whitelist tls-min-version tls-max-version auth-token bcrypt-cost auth-token-ttl
 	enable-pprof metrics warning-unary-request-duration watch-progress-notify-interval
 	enable-distributed-tracing distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate
@@ -31,6 +31,9 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"initial-advertise-peer-urls", "peer-advertise", "only one address is used: the first that `--initial-cluster` has, too"},
 	{"initial-cluster", "seeds", "sets `--single` if it lists only this member"},
 	{"initial-cluster-token", "cluster", "default: `etcd-cluster`"},
+	{"client-crl-file", "client-crl-file", ""},
+	{"client-cert-allowed-hostname", "client-cert-allowed-hostname", ""},
+	{"client-cert-allowed-cn", "client-cert-allowed-cn", "`allowed-cn` under `client-transport-security` in etcd's configuration file"},
 	{"advertise-client-urls", "advertise", ""},
 	{"cert-file", "tls-cert", ""},
 	{"key-file", "tls-key", ""},
@@ -51,34 +54,43 @@ var mappedFlags = []struct{ etcd, muster, note string }{
 	{"listen-metrics-urls", "listen-metrics", ""},
 	{"distributed-tracing-service-name", "distributed-tracing-service-name", "default: `etcd`"},
 	{"log-outputs", "log-outputs", "`default` and `systemd/journal` mean `stderr`"},
-	{"log-level", "log-level", "`dpanic`, `panic` and `fatal` mean `error`"},
+	{"log-level", "log-level", "`warning` means `warn`; `dpanic`, `panic` and `fatal` mean `error`"},
 	{"log-format", "log-format", "`console` means `text`, the default"},
 }
 
 // refused maps the unsupported flags of etcd to what the user should do instead.
 // Ignoring one of them could start a different cluster than the user expects.
 var refused = map[string]string{
-	"discovery":           useDiscover,
-	"discovery-token":     useDiscover,
-	"discovery-endpoints": useDiscover,
-	"discovery-srv":       useDiscoverSRV,
-	"discovery-srv-name":  useDiscoverSRV,
-	"force-new-cluster":   "stop the member, and run `muster recover force-new`",
+	"discovery": "etcd 3.7 has no v2 discovery either: use `--initial-cluster`, `--discovery-srv` or `--discovery-endpoints`",
 }
 
-const (
-	useDiscover    = "list the founding members in `--initial-cluster`; or start without `--etcd-flags`, and use `--discover`"
-	useDiscoverSRV = "start without `--etcd-flags`, and use `--discover srv:…` with `--expect`"
-)
+// ownFlags describes the flags of etcd that have an effect, and no equivalent in `muster serve`.
+var ownFlags = map[string]string{
+	"initial-cluster-state":              "`existing` lets a member that was added join without the token",
+	"force-new-cluster":                  "runs `muster recover force-new` before the start, once",
+	"discovery-srv":                      "takes `--initial-cluster` from the SRV records of a domain",
+	"discovery-srv-name":                 "suffix of the service in these records",
+	"discovery-endpoints":                "takes `--initial-cluster` from a discovery service: a cluster of etcd or muster",
+	"discovery-token":                    forService,
+	"discovery-cacert":                   forService,
+	"discovery-cert":                     forService,
+	"discovery-key":                      forService,
+	"discovery-user":                     forService,
+	"discovery-password":                 forService,
+	"discovery-insecure-transport":       forService,
+	"discovery-insecure-skip-tls-verify": forService,
+}
+
+const forService = "for `--discovery-endpoints`, as in etcd"
 
 // ignored are the flags that are accepted and have no effect: muster has no such
 // mechanism, or it is always on. [ignoredBools] lists the boolean ones.
 var ignored = strings.Fields(`
 	wal-dir snapshot-count max-snapshots max-wals snapshot-catchup-entries
 	backend-bbolt-freelist-type backend-batch-interval backend-batch-limit
-	raft-read-timeout raft-write-timeout initial-cluster-state v2-deprecation enable-v2v3
+	raft-read-timeout raft-write-timeout v2-deprecation enable-v2v3
 	discovery-dial-timeout discovery-request-timeout discovery-keepalive-time discovery-keepalive-timeout
-	discovery-cert discovery-key discovery-cacert discovery-user discovery-password discovery-fallback discovery-proxy
+	discovery-fallback discovery-proxy
 	self-signed-cert-validity logger log-rotation-config-json log-package-levels
 	compact-hash-check-time compaction-batch-limit compaction-sleep-interval warning-apply-duration
 	bootstrap-defrag-threshold-megabytes max-learners downgrade-check-time wait-cluster-ready-timeout
@@ -87,14 +99,19 @@ var ignored = strings.Fields(`
 // ignoredBools are the boolean flags of etcd that are accepted and have no effect.
 var ignoredBools = strings.Fields(`
 	initial-election-tick-advance memory-mlock socket-reuse-port socket-reuse-address
-	discovery-insecure-transport discovery-insecure-skip-tls-verify strict-reconfig-check pre-vote
+	strict-reconfig-check pre-vote
 	peer-client-cert-auth peer-skip-client-san-verification enable-log-rotation
 	compact-hash-check-enabled unsafe-no-fsync enable-v2 debug stop-grpc-service-on-defrag
 	txn-mode-write-with-shared-buffer enable-lease-checkpoint enable-lease-checkpoint-persist set-member-localaddr`)
 
+// obsolete are flags of etcd 0.4, which etcd still accepts on the command line and ignores.
+var obsolete = strings.Fields(`
+	cluster-active-size cluster-remove-delay cluster-sync-interval config force max-result-buffer max-retry-attempts
+	peer-heartbeat-interval peer-election-timeout retry-interval snapshot v vv`)
+
 // Names returns the names of all flags of etcd that are known, without dashes.
 func Names() []string {
-	names := slices.Concat(sameFlags, ignored, ignoredBools, slices.Collect(maps.Keys(refused)))
+	names := slices.Concat(sameFlags, ignored, ignoredBools, slices.Collect(maps.Keys(refused)), slices.Collect(maps.Keys(ownFlags)))
 	for _, f := range mappedFlags {
 		names = append(names, f.etcd)
 	}
@@ -122,6 +139,8 @@ func effect(name string) string {
 	switch {
 	case refused[name] != "":
 		return "refused; " + refused[name]
+	case ownFlags[name] != "":
+		return ownFlags[name]
 	case flag == "":
 		return "no effect"
 	case note == "":

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/memory"
 	"github.com/musterhq/muster/discovery/spec"
 	"github.com/musterhq/muster/internal/textfile"
@@ -209,6 +210,7 @@ func (f *Flags) registerTLS(set *pflag.FlagSet) {
 	set.StringVar(&c.CRLFile, "client-crl-file", "", "file with the list (PEM or DER) of revoked client certificates")
 	set.StringSliceVar(&c.AllowedHostnames, "client-cert-allowed-hostname", nil,
 		"accept only client certificates for one of these host names")
+	set.StringSliceVar(&c.AllowedCNs, "client-cert-allowed-cn", nil, "accept only client certificates with one of these common names")
 	set.StringVar(&c.MinVersion, "tls-min-version", "TLS1.2", "oldest TLS version for clients: TLS1.2 or TLS1.3")
 	set.StringVar(&c.MaxVersion, "tls-max-version", "", "newest TLS version for clients (default: the newest)")
 	set.StringSliceVar(&c.CipherSuites, "cipher-suites", nil,
@@ -236,7 +238,7 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 	set.Int64Var(&l.QuotaBytes, "quota-backend-bytes", 0,
 		"maximum size of the store in bytes; above it, puts are refused and the alarm NOSPACE is raised (default: no limit)")
 	set.IntVar(&l.TxnOps, "max-txn-ops", 128, "maximum number of operations in a transaction")
-	set.IntVar(&l.RequestBytes, "max-request-bytes", 3<<19, "maximum size of a write in bytes; at most 30 MiB")
+	set.IntVar(&l.RequestBytes, "max-request-bytes", 3<<19, "maximum size of a write in bytes; at most 32 MiB")
 	set.StringVar(&f.compaction.mode, "auto-compaction-mode", "periodic",
 		"what --auto-compaction-retention counts: periodic for time, or revision for revisions")
 	set.StringVar(&f.compaction.retention, "auto-compaction-retention", "0",
@@ -338,6 +340,9 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	cfg.AutoCompaction, err = server.ParseAutoCompaction(f.compaction.mode, f.compaction.retention)
 	return cfg, err
 }
+
+// NodeConfig returns the configuration of the node, for the fields that have no flag.
+func (f *Flags) NodeConfig() *muster.Config { return &f.server.Node }
 
 // SetRootPassword sets [server.Auth.RootPassword], which has no flag.
 func (f *Flags) SetRootPassword(password string) { f.server.Auth.RootPassword = password }

@@ -1,0 +1,181 @@
+package etcdflags
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// This file translates the flags --initial-..., which matter only at the first start.
+
+// errNobodyToJoin means that a node must join an existing cluster but knows no other
+// member's address. Founding a cluster instead would be unsafe: a node that lost its disk
+// would create a second, empty cluster.
+var errNobodyToJoin = errors.New("--initial-cluster-state is existing, but --initial-cluster lists only this member, " +
+	"so there is nobody to join: add a member of the cluster to --initial-cluster, " +
+	"or leave out --initial-cluster-state to found a cluster of one")
+
+// defaultCluster is etcd's default of --initial-cluster. Templates often state it, and etcd
+// then replaces it as if it were not set.
+const defaultCluster = "default=" + peerURL
+
+// hasStarted reports whether a node of muster or etcd has stored something in a data directory.
+func hasStarted(dir string) bool {
+	return slices.ContainsFunc([]string{"state", "machine", "member"}, func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	})
+}
+
+// cluster sets the advertised peer address, and the flags with which the node founds or joins a
+// cluster. After the first start, it moves the errors to t.NoCluster.
+func (t *translator) cluster() {
+	if t.given["initial-cluster"] == defaultCluster && t.valueOr("name", "default") != "default" {
+		delete(t.given, "initial-cluster")
+	}
+	state := t.valueOr("initial-cluster-state", "new")
+	if state != "new" && state != "existing" {
+		t.errorf("--initial-cluster-state %q: want new or existing", state)
+	}
+	failures := len(t.errs)
+	members, listed := t.initialCluster()
+	own := t.ownURL(listed)
+	if isSocket(own) != isSocket(t.peerListen[0]) && len(members) > 1 {
+		t.errorf("--listen-peer-urls and --initial-cluster: members use either TCP or Unix sockets")
+	}
+	if own.Port() != "0" { // else the system chooses the port
+		t.set("peer-advertise", own.Host)
+	}
+	if len(split(t.given["initial-advertise-peer-urls"])) > 1 {
+		t.note("of --initial-advertise-peer-urls, only %s is advertised to the other members", own)
+	}
+	if len(t.errs) == failures {
+		t.seeds(members, listed, own, state)
+	}
+	if t.started && len(t.errs) > failures {
+		t.NoCluster, t.errs = errors.Join(t.errs[failures:]...), t.errs[:failures]
+		t.note("this matters only at the first start: %v", t.NoCluster)
+	}
+}
+
+// initialCluster parses --initial-cluster. It returns one address of each member, by name, and all
+// URLs of this member. `etcdctl member add` prints members that have not started without a name; the
+// key of such a member is "=" and its address.
+func (t *translator) initialCluster() (members map[string]string, own []*url.URL) {
+	members = map[string]string{}
+	for _, part := range split(t.given["initial-cluster"]) {
+		name, addr, ok := strings.Cut(part, "=")
+		if !ok {
+			t.errorf("--initial-cluster %q: want NAME=http://HOST:PORT for each member, separated by commas", t.given["initial-cluster"])
+			return nil, nil
+		}
+		urls := t.urls("initial-cluster", addr)
+		if urls == nil {
+			return nil, nil
+		}
+		u := urls[0]
+		u.Host = t.advertised("initial-cluster", u)
+		if name = cmp.Or(strings.TrimSpace(name), "="+u.Host); name == t.valueOr("name", "default") {
+			own = append(own, u)
+		}
+		members[name] = cmp.Or(members[name], u.Host)
+	}
+	return members, own
+}
+
+// ownURL returns the single peer URL that this member advertises. It prefers a URL from the
+// argument, which holds this member's URLs in --initial-cluster.
+func (t *translator) ownURL(listed []*url.URL) *url.URL {
+	const flag = "initial-advertise-peer-urls"
+	urls := listed
+	if t.given[flag] != "" {
+		urls = t.urls(flag, t.given[flag])
+	}
+	if len(urls) == 0 {
+		return &url.URL{Scheme: t.peerListen[0].Scheme, Host: t.advertised("listen-peer-urls", t.peerListen[0])}
+	}
+	for _, u := range urls {
+		u.Host = t.advertised(flag, u)
+	}
+	own := urls[0]
+	if i := matchingURL(listed, urls); i >= 0 {
+		own = listed[i]
+	} else if len(listed) > 0 && !t.started && t.given["initial-cluster-state"] == "existing" {
+		own = listed[0] // as in etcd: this is the address that was added
+	}
+	t.peerAddr = own.Host
+	return own
+}
+
+// seeds translates --initial-cluster into muster's --seeds, or into --single if a new
+// cluster has only this member. members maps names to peer addresses. listed holds this
+// member's URLs in --initial-cluster, and own is its advertised URL.
+//
+// With several members, the state doesn't decide whether the node founds a cluster: it does so
+// only if all seeds agree.
+func (t *translator) seeds(members map[string]string, listed []*url.URL, own *url.URL, state string) {
+	name := t.valueOr("name", "default")
+	members[name] = own.Host
+	var addrs []string
+	for _, n := range slices.Sorted(maps.Keys(members)) {
+		addrs = append(addrs, members[n])
+	}
+	switch {
+	case t.given["initial-cluster"] != "" && !slices.Contains(listed, own):
+		t.errorf("--initial-cluster must contain %s=%s, the --name and --initial-advertise-peer-urls of this member", name, own)
+	case len(slices.Compact(slices.Sorted(slices.Values(addrs)))) < len(addrs):
+		t.errorf("--initial-cluster %s lists an address for two members", t.given["initial-cluster"])
+	case len(addrs) > 1:
+		t.set("seeds", strings.Join(addrs, ","))
+		if state == "existing" && !t.started {
+			t.note("if all nodes of --initial-cluster are new, they found a cluster although --initial-cluster-state is existing; " +
+				"MUSTER_JOIN_ONLY=true prevents that")
+		}
+	case state == "existing":
+		t.NoCluster = errNobodyToJoin
+	default:
+		t.set("single", "true")
+	}
+}
+
+// readvertise implements [muster.Config.Readvertise]. As in etcd, a member keeps the address under which
+// its cluster knows it, and `etcdctl member update` changes that. Unlike in etcd, a member that no longer
+// listens at that address moves to the one in its flags.
+func (t *translator) readvertise(self cluster.Member, all cluster.Membership) string {
+	switch {
+	case self.MovesTo == "" && self.PeerAddr == t.peerAddr:
+		return self.PeerAddr
+	case self.MovesTo != "" && (self.MovesTo == t.peerAddr || listensAt(t.peerListen, self.MovesTo)):
+		return self.MovesTo
+	case listensAt(t.peerListen, self.PeerAddr):
+		return self.PeerAddr
+	case t.peerAddr == "" && len(all.Members) > 1: // the others may reach it through a proxy or NAT
+		return cmp.Or(self.MovesTo, self.PeerAddr)
+	}
+	return ""
+}
+
+// RestoreSeeds translates the flag --initial-cluster of `etcdutl snapshot restore` into peer
+// addresses, separated by commas. name is the member that is restored. The result is "" if no
+// other member is listed.
+func RestoreSeeds(initialCluster, name string) (string, error) {
+	t := &translator{given: map[string]string{"initial-cluster": initialCluster, "name": name}, sockets: sockets{}}
+	members, own := t.initialCluster()
+	switch {
+	case len(t.errs) > 0:
+		return "", errors.Join(t.errs...)
+	case len(own) == 0:
+		return "", fmt.Errorf("--initial-cluster has no member named %q: set --name to one of its members", name)
+	case len(members) == 1:
+		return "", nil
+	}
+	return strings.Join(slices.Sorted(maps.Values(members)), ","), nil
+}
