@@ -1,7 +1,6 @@
 package procedures
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -28,17 +27,6 @@ func (m *member) restart(initial ...string) {
 	m.stop()
 	m.initial = initial
 	m.c.startAll(m)
-}
-
-// awaitLog waits until the log of the member contains text.
-func (m *member) awaitLog(text string) {
-	m.c.Helper()
-	m.c.await(m.Name+" logs "+text, func() error {
-		if !strings.Contains(m.LastLines(1000), text) {
-			return fmt.Errorf("the log ends with %s", m.LastLines(1))
-		}
-		return nil
-	})
 }
 
 func TestInitialFlags(t *testing.T) {
@@ -158,10 +146,9 @@ func TestForceNewCluster(t *testing.T) {
 		{name: "while the majority runs", musterOnly: "etcd splits the cluster", members: 3, steps: func(c *cluster) {
 			m := c.members[0]
 			m.stop()
-			if m.start(force); m.awaitExit() == 0 {
-				c.Error("exit code 0")
+			if m.start(force); m.awaitExit() == 0 || !strings.Contains(m.Output(), "a majority of its voters is running") {
+				c.Error("the start was not refused")
 			}
-			m.awaitLog("a majority of its voters is running")
 			c.startAll(m)
 			c.expectCluster(c.members...)
 		}},
