@@ -11,6 +11,7 @@ package etcddata
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 	"log/slog"
 	"os"
@@ -215,9 +216,13 @@ func lastStart(dir string) (t time.Time, hasNode bool) {
 	return time.Now(), noState == nil && notAssembling != nil
 }
 
-// hasServed reports whether the node in a data directory has seen an election. It returns true
-// if the directory can't be read.
+// hasServed reports whether the node in a data directory has become a member since its restore. It
+// returns true if the state can't be read.
+//
+// It doesn't use muster.Inspect, which opens the log: after that, the start of the node can't tell
+// whether the end of the log was damaged.
 func hasServed(dir string) bool {
-	stored, err := muster.Inspect(dir)
-	return err != nil || stored.Term > 1
+	var state struct{ Body struct{ Restored any } }
+	b, err := os.ReadFile(filepath.Join(dir, "state"))
+	return err != nil || json.Unmarshal(b, &state) != nil || state.Body.Restored == nil
 }
