@@ -112,7 +112,8 @@ func (m *Migrator) protect(ctx context.Context, r *migrationstate.Record, source
 		return stored > len(voters)/2
 	})
 	if err != nil {
-		return migrationstate.Cluster{}, refusedf("only %d of %d voters have stored the key for etcd's credentials: %v", stored, len(voters), err)
+		return migrationstate.Cluster{}, refusedf("only %d of %d voters have stored the key for etcd's credentials: %v",
+			stored, len(voters), err)
 	}
 	source.Credentials, err = k.encrypt(source.Credentials)
 	return source, err

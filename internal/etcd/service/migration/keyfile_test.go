@@ -12,7 +12,8 @@ import (
 var ours = cluster.ClusterID{1}
 
 func TestOnlyItsKeyDecryptsCredentials(t *testing.T) {
-	k, want := newSecretKey(ours, 1), migrationstate.Credentials{CA: "ca", Cert: "cert", Key: "key", Insecure: true, User: "u", Password: "p"}
+	k := newSecretKey(ours, 1)
+	want := migrationstate.Credentials{CA: "ca", Cert: "cert", Key: "key", Insecure: true, User: "u", Password: "p"}
 	stored, err := k.encrypt(want)
 	must(t, err)
 	if stored.HasSecrets() || !stored.Authenticates() {
