@@ -355,6 +355,21 @@ groups:
             Replace the files of the key and the certificate. The member needs no restart. If your
             certificates are short-lived on purpose, lower the threshold of this alert.
 
+      - alert: MusterAuditRecordsLost
+        expr: |
+          increase(muster_audit_records_lost_total{job=~".*muster.*"}[15m]) > 0
+          or (muster_audit_records_lost_total{job=~".*muster.*"} > 0
+            and time() - process_start_time_seconds{job=~".*muster.*"} < 900)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Records of the audit log were lost.
+          description: "{{ $labels.instance }} of {{ $labels.job }} has lost records of its audit log in the last 15 minutes."
+          runbook: >-
+            Run `muster why` against that member, or read its log, to see whether the file is full or too slow.
+            When writing works again, the record RecordsLost states the gap.
+
       - alert: MusterClocksDiffer
         expr: |
           group by (cluster, namespace, job) (muster_why{job=~".*muster.*", code="clock_skew"})

@@ -22,9 +22,9 @@ scrape_configs:
           - 127.0.0.1:2381
           - 127.0.0.2:2381
           - 127.0.0.3:2381
-    # If those addresses use TLS:
+    # Unless those addresses begin with http://, they use TLS if the client port does:
     # scheme: https
     # tls_config:
-    #   ca_file: ca.pem
+    #   ca_file: ca.pem # with a token, the output of `muster cert ca`
     #   cert_file: prometheus.pem # only with --tls-client-auth
     #   key_file: prometheus-key.pem

@@ -4,6 +4,7 @@ package monitoring
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -57,6 +58,7 @@ func (c *cluster) start(t *testing.T, i int) {
 	m := c.members[i]
 	check(t, m.Start(c.program, append(m.MusterArgs(c.members),
 		"--listen-metrics", c.metrics[i], "--metrics", "extensive", "--quota-backend-bytes", "8000000000",
+		"--audit-log", os.DevNull,
 		"--peer-tls-cert", c.cert.Cert, "--peer-tls-key", c.cert.Key, "--peer-tls-ca", c.ca.File)...))
 }
 

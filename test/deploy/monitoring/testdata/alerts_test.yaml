@@ -745,3 +745,33 @@ tests:
               runbook: >-
                 Look for clients that do not close their connections, or raise the limit (LimitNOFILE in
                 systemd).
+
+  - name: MusterAuditRecordsLost fires after a loss, also one before the first scrape
+    interval: 1m
+    input_series:
+      - series: muster_audit_records_lost_total{job="muster", namespace="a", instance="n1"}
+        values: 0x29 7x60
+      - series: muster_audit_records_lost_total{job="muster", namespace="b", instance="n1"}
+        values: 3x90
+      - series: process_start_time_seconds{job="muster", namespace="a", instance="n1"}
+        values: 0x90
+      - series: process_start_time_seconds{job="muster", namespace="b", instance="n1"}
+        values: 0x90
+    alert_rule_test:
+      - alertname: MusterAuditRecordsLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: b, instance: n1, severity: warning}
+            exp_annotations: &lost
+              summary: Records of the audit log were lost.
+              description: n1 of muster has lost records of its audit log in the last 15 minutes.
+              runbook: >-
+                Run `muster why` against that member, or read its log, to see whether the file is full or too slow.
+                When writing works again, the record RecordsLost states the gap.
+      - {alertname: MusterAuditRecordsLost, eval_time: 29m, exp_alerts: []}
+      - alertname: MusterAuditRecordsLost
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, instance: n1, severity: warning}
+            exp_annotations: *lost
+      - {alertname: MusterAuditRecordsLost, eval_time: 50m, exp_alerts: []}
