@@ -83,7 +83,11 @@ func memberConfig(m container.Member) (server.Config, error) {
 	if err != nil {
 		return server.Config{}, err
 	}
-	return flags.ServerConfig(nil)
+	cfg, err := flags.ServerConfig(nil)
+	if flags.StatefulSetTokenFile() != "" {
+		cfg.Node.Token = "in the Secret" // the check needs to know only that there is a token
+	}
+	return cfg, err
 }
 
 // healthAddress returns an address at which a member serves /readyz. It prefers an address

@@ -49,3 +49,15 @@ func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
 		})
 	}
 }
+
+// A pod creates the file of --token-file only when it has read its Secret.
+func TestHealthcheckNeedsNoTokenInAPod(t *testing.T) {
+	args := []string{"--statefulset-token", "--token-file", t.TempDir() + "/token", "--listen-metrics", "http://0.0.0.0:2381"}
+	if _, err := memberConfig(container.Member{Args: args, Dir: "."}); err == nil {
+		t.Error("--statefulset-token was accepted without --statefulset")
+	}
+	cfg, err := memberConfig(container.Member{Args: append(args, "--statefulset"), Dir: "."})
+	if _, addr, secure := healthAddress(cfg); err != nil || addr != "0.0.0.0:2381" || secure {
+		t.Errorf("got address %s, TLS %v and error %v; want the metrics address", addr, secure, err)
+	}
+}

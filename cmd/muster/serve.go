@@ -93,7 +93,7 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 		a.exit(int(exit.Disk))
 	}
 	if flags.StatefulSet {
-		return a.serveStatefulSet(ctx, cfg, flags.ZoneLabel, log)
+		return a.serveStatefulSet(ctx, cfg, flags, log)
 	}
 	var running atomic.Pointer[server.Server]
 	signals, ignoreSignals := a.stopSignals(func() { a.exitLate(running.Load()) })

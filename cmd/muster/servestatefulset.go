@@ -9,17 +9,19 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/cmd/muster/internal/statefulset"
 	"github.com/musterhq/muster/server"
 )
 
 // serveStatefulSet runs a server as a pod of a StatefulSet until it fails or receives a
 // signal. A member that was removed joins again if the StatefulSet includes its pod.
-func (a *app) serveStatefulSet(ctx context.Context, cfg server.Config, zoneLabel string, log *slog.Logger) error {
-	pod, err := statefulset.New(cfg.Node, zoneLabel, a.env, log)
+func (a *app) serveStatefulSet(ctx context.Context, cfg server.Config, flags *serveflags.Flags, log *slog.Logger) error {
+	pod, err := statefulset.New(cfg.Node, flags.ZoneLabel, a.env, log)
 	if err != nil {
 		return exit.Usagef("--statefulset: %w", err)
 	}
+	pod.ClusterTokenCopy = flags.StatefulSetTokenFile()
 	signals, ignoreSignals := a.stopSignals(nil)
 	defer ignoreSignals()
 	ctx, cancel := context.WithCancel(ctx)
@@ -41,13 +43,18 @@ func (a *app) serveStatefulSet(ctx context.Context, cfg server.Config, zoneLabel
 				return fmt.Errorf("rename the data directory of the removed member: %w", err)
 			}
 		}
+		if err := pod.SaveToken(settings); err != nil {
+			return err
+		}
 		cfg.Node = pod.Config(settings)
 		srv, err := server.Start(context.WithoutCancel(ctx), cfg)
 		if err == nil {
 			log.Info("node started", "addr", srv.PeerAddr(), "client_addr", srv.ClientAddr(), "data_dir", cfg.Node.DataDir)
 			err = a.runPod(ctx, pod, srv, settings)
 		}
-		removed = errors.Is(err, muster.ErrRemoved)
+		if removed = errors.Is(err, muster.ErrRemoved); removed {
+			pod.DeleteToken()
+		}
 		if !removed && !errors.Is(err, statefulset.ErrRestart) && !errors.Is(err, muster.ErrNeedsRepair) {
 			return err
 		}

@@ -33,13 +33,28 @@ service:
   type: ClusterIP
   annotations: {}
 
+token:
+  # Use TLS on both ports, with certificates that the cluster issues and renews itself. Clients
+  # then need a certificate or a password. This can't be turned off again. The certificates name
+  # the Services and the pods; config.tls-names adds other names.
+  enabled: false
+  # A Secret whose key "token" holds the output of `muster token new`. By default the first pod
+  # creates a token, and stores it under the key "cluster-token" of the Secret NAME-cluster.
+  existingSecret: ""
+  # To move the clients of a running release: keep port 2379 in plain text and open to all,
+  # and serve TLS on another port, such as 2479.
+  plainClients: false
+  extraPort: 0
+
 joinToken:
-  # A Secret with the key "token". By default the first pod creates a random token.
+  # A Secret with the key "token". By default the first pod creates a random join token.
+  # It has no effect once all members run with token.enabled.
   existingSecret: ""
 
 tls:
   # Use TLS for clients and between members. cert-manager issues the certificates for
-  # which no Secret is named below.
+  # which no Secret is named below. With token.enabled, these certificates serve the clients,
+  # and the members use the cluster's own.
   enabled: false
   # Accept only clients with a certificate of the authority that signs the server's.
   clientAuth: false

@@ -112,7 +112,7 @@ func (k *kubernetes) createInfrastructure() {
 		create("/api/v1/nodes", `{"metadata": {"name": %[1]q, "labels": {"kubernetes.io/hostname": %[1]q, "topology.kubernetes.io/zone": %q}},
 			"status": {"capacity": {"cpu": "64", "memory": "256Gi", "pods": "100"}}}`, name, name[:1])
 	}
-	for i := range 60 {
+	for i := range 80 {
 		create("/api/v1/persistentvolumes", `{"metadata": {"name": "volume-%d"},
 			"spec": {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/unused"}}}`, i)
 	}

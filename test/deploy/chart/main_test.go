@@ -62,7 +62,8 @@ func runInNamespaces() error {
 		return err
 	}
 	// The scenarios mostly wait, so they all run at once.
-	cmd := exec.Command("unshare", append([]string{"--net", "--pid", "--mount-proc", "--kill-child", os.Args[0], "-test.parallel=9"}, os.Args[1:]...)...)
+	args := []string{"--net", "--pid", "--mount-proc", "--kill-child", os.Args[0], "-test.parallel=12"}
+	cmd := exec.Command("unshare", append(args, os.Args[1:]...)...)
 	cmd.Env = []string{"CHART_TEST_DIR=" + dir, "TMPDIR=" + dir, "HOME=" + dir, "KUBECONFIG=" + dir + "/kubeconfig", "PATH=" + os.Getenv("PATH")}
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -48,11 +48,17 @@ func TestLint(t *testing.T) {
 
 func TestWrongValuesAreRefused(t *testing.T) {
 	for values, want := range map[string]string{
-		"replicas=2":          "use 1 or 3",
-		"replicas=-1":         "replicas",
-		"replicaCount=5":      "replicaCount",
-		"tls.clientAuth=true": "tls.enabled",
-		"config.single=true":  "config.single",
+		"replicas=2":                              "use 1 or 3",
+		"replicas=-1":                             "replicas",
+		"replicaCount=5":                          "replicaCount",
+		"tls.clientAuth=true":                     "tls.enabled",
+		"token.existingSecret=a":                  "without token.enabled",
+		"config.token-file=a":                     "config.token-file",
+		"token.enabled=true,token.extraPort=2380": "choose another",
+		"token.enabled=true,token.plainClients=true,tls.enabled=true":          "can't be used with tls.enabled",
+		"token.enabled=true,extraEnv[0].name=MUSTER_TOKEN":                     "token.existingSecret",
+		"token.enabled=true,fullnameOverride=a,token.existingSecret=a-cluster": "belongs to the chart",
+		"config.single=true": "config.single",
 		"monitoring.podMonitor.enabled=true,monitoring.serviceMonitor.enabled=true": "scraped twice",
 	} {
 		if out, err := try("", "helm", "template", chartDir, "--set", values); err == nil || !strings.Contains(out, want) {
@@ -76,5 +82,15 @@ func TestValuesAreRenderedExactly(t *testing.T) {
 	}
 	if strings.Contains(out, `job=~".*muster.*"`) {
 		t.Error("an alert is not limited to the job of the release")
+	}
+}
+
+// Tools such as Argo CD render the chart again and again, and apply each difference.
+func TestTokenIsNotRendered(t *testing.T) {
+	render := func() string {
+		return run(t, "", "helm", "template", "muster", chartDir, "--set", "token.enabled=true")
+	}
+	if first := render(); first != render() || strings.Contains(first, "muster1-") {
+		t.Errorf("the manifests contain a token, or differ each time:\n%s", first)
 	}
 }

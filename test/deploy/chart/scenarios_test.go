@@ -31,6 +31,8 @@ func TestInKubernetes(t *testing.T) {
 		{"UnsafeUpgradesOfTheReleasedChartAreRefused", "refuse", unsafeUpgrades},
 		{"RolloutsWithoutHelmKeepTheQuorum", "rollout", rolloutsWithoutHelm},
 		{"ShiftedOrdinalsWithAuthentication", "ordinals", shiftedOrdinals},
+		{"OneValueTurnsTheTokenOn", "token", oneValueForTheToken},
+		{"RunningReleaseMovesToTheToken", "move", moveToTheToken},
 		{"AllOptionsAreValid", "options", allOptions},
 	} {
 		t.Run(s.name, func(t *testing.T) {
@@ -274,7 +276,10 @@ func upgradeWithTLS(t *testing.T, r *release) {
 func allOptions(t *testing.T, r *release) {
 	for name, values := range map[string]string{
 		strings.Repeat("x", 53): "replicas=0",
-		"own":                   "tls.serverSecret=a,tls.peerSecret=b,monitoring.podMonitor.enabled=false,monitoring.serviceMonitor.enabled=true,antiAffinity=none,zones.label=",
+		"token":                 "token.enabled=true,token.existingSecret=a",
+		"ports": "token.enabled=true,token.plainClients=true,token.extraPort=2479," +
+			"tls.enabled=false,tls.clientAuth=false,tls.certManager.issuerRef=null",
+		"own": "tls.serverSecret=a,tls.peerSecret=b,monitoring.podMonitor.enabled=false,monitoring.serviceMonitor.enabled=true,antiAffinity=none,zones.label=",
 	} {
 		rendered := run(t, "", "helm", "template", name, chartDir, "-n", r.namespace, "--values=testdata/everything.yaml", "--set", values)
 		if out := run(t, rendered, "kubectl", "create", "--validate=strict", "--dry-run=server", "-f", "-"); strings.Contains(out, "PodSecurity") {

@@ -37,6 +37,7 @@ type Flags struct {
 	joinTokenFile string
 	tokenFile     string
 	token         string
+	podToken      bool
 	gateway       bool
 	auditReads    bool
 	compaction    struct{ mode, retention string }

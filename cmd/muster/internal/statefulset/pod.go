@@ -4,7 +4,8 @@
 //   - The number of replicas. That many pods found a new cluster. When it is lowered,
 //     the leader removes the surplus members, whose pods keep running until then.
 //   - The Secret NAME-cluster, where NAME is the name of the StatefulSet. The pods store the
-//     join token and the cluster ID in it. Once it has an ID, no pod founds a cluster.
+//     join token, the cluster ID and, if asked to, the cluster's token in it. Once it has an ID,
+//     no pod founds a cluster.
 //   - The state of the other pods. A pod that is deleted keeps running while the quorum needs it.
 //   - The zone, from a label of the Kubernetes node.
 //
@@ -12,6 +13,7 @@
 package statefulset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,6 +47,10 @@ type Pod struct {
 	nodeName   string        // of the Kubernetes node
 	zoneLabel  string
 	tokenFile  string // where the kubelet mounts the join token of the Secret
+
+	// ClusterTokenCopy makes the pods share a [muster.Config.Token] through the Secret. It names
+	// the file on the pod's volume that holds a copy. If it is "", the token is that of the flags.
+	ClusterTokenCopy string
 }
 
 // New returns the pod of the node that cfg describes. env holds the environment variables.
@@ -81,10 +87,11 @@ func ordinal(set, name string) int {
 
 // Settings are the values from Kubernetes with which a node is started.
 type Settings struct {
-	ordinals         // zero if the API was unavailable
-	clusterID string // "" before the founding, or if the API was unavailable
-	token     string
-	zone      string
+	ordinals            // zero if the API was unavailable
+	clusterID    string // "" before the founding, or if the API was unavailable
+	token        string // the join token
+	clusterToken string // "" unless Pod.ClusterTokenCopy is set
+	zone         string
 }
 
 // Prepare waits until the node may start, and returns its settings. It returns false
@@ -96,9 +103,9 @@ func (p *Pod) Prepare(ctx context.Context) (Settings, bool) {
 		case ctx.Err() != nil:
 			return Settings{}, false
 		case err != nil:
-			if token := p.localToken(); token != "" && time.Since(start) >= startTime {
+			if local, ok := p.localSettings(); ok && time.Since(start) >= startTime {
 				p.log.Warn("starting without the Kubernetes API: this node founds no cluster and can't look up its zone", "err", err)
-				return Settings{token: token, zone: p.base.Zone}, true
+				return local, true
 			}
 			p.log.Warn("waiting for the Kubernetes API", "err", err)
 		case s.contains(ordinal(p.set, p.base.Name)):
@@ -113,14 +120,24 @@ func (p *Pod) Prepare(ctx context.Context) (Settings, bool) {
 	}
 }
 
+// localSettings returns the settings that are known without the API, and whether the node can start with them.
+func (p *Pod) localSettings() (Settings, bool) {
+	s := Settings{token: p.localToken(), clusterToken: p.localClusterToken(), zone: p.base.Zone}
+	if p.ClusterTokenCopy != "" {
+		return s, s.clusterToken != ""
+	}
+	return s, s.token != "" || p.base.Token != ""
+}
+
 func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
+	s, _ = p.localSettings()
 	if s.ordinals, err = p.api.ordinals(ctx, p.set); err != nil {
 		return s, err
 	}
-	if s.clusterID, s.token, err = p.fillSecret(ctx, "", p.localToken()); err != nil {
+	if s, err = p.fillSecret(ctx, "", s); err != nil {
 		return s, err
 	}
-	if s.zone = p.base.Zone; s.zone == "" && p.zoneLabel != "" {
+	if s.zone == "" && p.zoneLabel != "" {
 		s.zone, err = p.api.nodeLabel(ctx, p.nodeName, p.zoneLabel)
 	}
 	return s, err
@@ -131,6 +148,7 @@ func (p *Pod) readSettings(ctx context.Context) (s Settings, err error) {
 func (p *Pod) Config(s Settings) muster.Config {
 	cfg := p.base
 	cfg.JoinToken, cfg.Zone = s.token, s.zone
+	cfg.Token = cmp.Or(s.clusterToken, cfg.Token)
 	cfg.JoinOnly = s.clusterID != "" || s.replicas == 0
 	cfg.Single = !cfg.JoinOnly && s.replicas == 1
 	if !cfg.Single {

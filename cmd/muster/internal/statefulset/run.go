@@ -46,7 +46,7 @@ func (p *Pod) Run(ctx context.Context, m Member, s Settings) error {
 				muster.ErrData, st.ClusterID, p.secretName(), s.clusterID, clusterIDKey)
 		case st.Leader != 0:
 			if time.Since(recorded) >= recordInterval {
-				if _, _, err = p.fillSecret(ctx, st.ClusterID.String(), s.token); err == nil {
+				if _, err = p.fillSecret(ctx, st.ClusterID.String(), s); err == nil {
 					recorded = time.Now()
 				}
 				err = errors.Join(err, os.RemoveAll(p.asideDir(st.ClusterID, st.Generation))) // see SetDataAside

@@ -8,13 +8,16 @@ import (
 	"errors"
 	"net/http"
 	"os"
+
+	"github.com/musterhq/muster"
 )
 
-// The keys of the Secret, and the file in which the pod may have a copy of the token.
+// The keys of the Secret, and the file in which the pod may have a copy of the join token.
 const (
-	clusterIDKey = "cluster-id"
-	tokenKey     = "token"
-	mountedToken = "/etc/muster/cluster/" + tokenKey
+	clusterIDKey    = "cluster-id"
+	clusterTokenKey = "cluster-token"
+	tokenKey        = "token"
+	mountedToken    = "/etc/muster/cluster/" + tokenKey
 )
 
 // secret is a Kubernetes Secret. When it is sent as a patch, the API refuses it if the
@@ -34,31 +37,39 @@ func (p *Pod) localToken() string {
 	return cmp.Or(p.base.JoinToken, string(mounted))
 }
 
-// fillSecret stores the cluster ID and the join token in the Secret, unless it has them
-// already, and returns the values that are then in effect. An empty clusterID is not stored,
-// and an empty token is replaced by a random one. A token from the flags has priority, and is
-// never stored.
-func (p *Pod) fillSecret(ctx context.Context, clusterID, token string) (string, string, error) {
+// fillSecret stores the cluster ID and the tokens of own in the Secret, unless it has them
+// already, and returns own with the values that are then in effect. An empty clusterID is not
+// stored, and an empty token is replaced by a random one. A token from the flags has priority,
+// and is never stored.
+func (p *Pod) fillSecret(ctx context.Context, clusterID string, own Settings) (Settings, error) {
 	path := "/api/v1/namespaces/" + p.api.namespace + "/secrets/" + p.secretName()
 	for {
 		var s secret
 		err := p.api.do(ctx, http.MethodGet, path, nil, &s)
 		if err != nil {
-			return "", "", err
+			return own, err
 		}
 		missing := map[string][]byte{}
 		if len(s.Data[clusterIDKey]) == 0 && clusterID != "" {
 			missing[clusterIDKey] = []byte(clusterID)
 		}
 		if len(s.Data[tokenKey]) == 0 && p.base.JoinToken == "" {
-			missing[tokenKey] = []byte(cmp.Or(token, rand.Text()))
+			missing[tokenKey] = []byte(cmp.Or(own.token, rand.Text()))
+		}
+		if len(s.Data[clusterTokenKey]) == 0 && p.ClusterTokenCopy != "" {
+			missing[clusterTokenKey] = []byte(cmp.Or(own.clusterToken, muster.NewToken(0)))
 		}
 		if len(missing) > 0 {
 			patch, _ := json.Marshal(secret{Metadata: s.Metadata, Data: missing}) // can't fail for this type
 			err = p.api.do(ctx, http.MethodPatch, path, patch, &s)
 		}
-		if !errors.Is(err, errConflict) {
-			return string(s.Data[clusterIDKey]), cmp.Or(p.base.JoinToken, string(s.Data[tokenKey])), err
+		if errors.Is(err, errConflict) {
+			continue
 		}
+		own.clusterID, own.token = string(s.Data[clusterIDKey]), cmp.Or(p.base.JoinToken, string(s.Data[tokenKey]))
+		if p.ClusterTokenCopy != "" {
+			own.clusterToken = string(s.Data[clusterTokenKey])
+		}
+		return own, err
 	}
 }

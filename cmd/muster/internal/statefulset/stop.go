@@ -65,7 +65,7 @@ func (p *Pod) BeforeStop(ctx context.Context, m Member, s Settings) {
 			// The upgrade that stops this pod may have emptied the Secret. If this
 			// attempt fails, the other members fill it in later.
 			if st.Leader != 0 {
-				_, _, _ = p.fillSecret(ctx, st.ClusterID.String(), s.token)
+				_, _ = p.fillSecret(ctx, st.ClusterID.String(), s)
 			}
 			return
 		case time.Since(start) >= removalTime:

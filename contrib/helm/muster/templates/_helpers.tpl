@@ -9,6 +9,11 @@
 {{ include "muster.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{/* The scheme of port 2379. After `helm upgrade --reuse-values` from an earlier chart, .Values.token is nil. */}}
+{{- define "muster.scheme" -}}
+{{ if or .Values.tls.enabled (and (.Values.token).enabled (not .Values.token.plainClients)) }}https{{ else }}http{{ end }}
+{{- end }}
+
 {{- define "muster.selector" -}}
 app.kubernetes.io/name: muster
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -26,7 +31,7 @@ metadata:
 
 {{/* The flags from .Values.config. Kubernetes would expand $(NAME) in them, so each $ is doubled. */}}
 {{- define "muster.flags" -}}
-{{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" -}}
+{{- $reserved := list "name" "cluster" "data-dir" "statefulset" "zone-label" "single" "seeds" "expect" "discover" "join-only" "join-token-file" "token" "token-file" "statefulset-token" "listen" "listen-metrics" "advertise" "peer-listen" "peer-advertise" "auto-tls" "tls-cert" "tls-key" "tls-ca" "tls-client-auth" "peer-tls-cert" "peer-tls-key" "peer-tls-ca" "etcd-flags" -}}
 {{- range $flag, $value := .Values.config }}
 {{- if has $flag $reserved }}
 {{- fail (printf "config.%s can't be set, because the chart manages this flag" $flag) }}

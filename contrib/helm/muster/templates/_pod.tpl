@@ -2,8 +2,10 @@
 {{- define "muster.pod" }}
 {{- $name := include "muster.name" . }}
 {{- $tls := .Values.tls }}
+{{- $token := .Values.token | default dict }}
+{{- $tokenFile := empty $token.existingSecret | ternary "/var/lib/muster/token" "/etc/muster/token/token" }}
 {{- $host := print "$(POD_NAME)." (include "muster.domain" .) }}
-{{- $url := printf "%s://%s:2379" (ternary "https" "http" $tls.enabled) $host }}
+{{- $url := printf "%s://%s:2379" (include "muster.scheme" .) $host }}
 {{- $affinity := deepCopy (.Values.affinity | default dict) }}
 {{- if not (or $affinity.podAntiAffinity (eq .Values.antiAffinity "none")) }}
 {{- $_ := set $affinity "podAntiAffinity" (include "muster.antiAffinity" . | fromYaml) }}
@@ -49,13 +51,22 @@ spec:
         - --name=$(POD_NAME)
         - --cluster={{ $name }}
         - --data-dir=/var/lib/muster/data
-        - --listen=0.0.0.0:2379
+        - --listen={{ if $token.plainClients }}http://{{ end }}0.0.0.0:2379{{ with $token.extraPort }},0.0.0.0:{{ . }}{{ end }}
         - --advertise={{ $url }}
         - --peer-listen=0.0.0.0:2380
         - --peer-advertise={{ $host }}:2380
         - --listen-metrics=http://0.0.0.0:2381
         {{- if and .Values.zones.label .Values.zones.readNode }}
         - --zone-label={{ .Values.zones.label }}
+        {{- end }}
+        {{- if $token.enabled }}
+        - --token-file={{ $tokenFile }}
+        {{- if not $token.existingSecret }}
+        - --statefulset-token
+        {{- end }}
+        {{- if not $tls.enabled }}
+        - --tls-names={{ include "muster.tlsNames" . }}
+        {{- end }}
         {{- end }}
         {{- if .Values.joinToken.existingSecret }}
         - --join-token-file=/etc/muster/cluster/token
@@ -85,6 +96,14 @@ spec:
         # For the commands that kubectl exec runs.
         - {name: MUSTER_ENDPOINT, value: {{ $url | quote }}}
         - {name: MUSTER_CACERT, value: /etc/muster/server/ca.crt}
+        {{- else if $token.enabled }}
+        # For the commands that kubectl exec runs.
+        - {name: MUSTER_TOKEN_FILE, value: {{ $tokenFile }}}
+        {{- if $token.extraPort }}
+        - {name: MUSTER_ENDPOINT, value: "https://127.0.0.1:{{ $token.extraPort }}"}
+        {{- else if $token.plainClients }}
+        - {name: MUSTER_ENDPOINT, value: "http://127.0.0.1:2379"}
+        {{- end }}
         {{- end }}
         {{- if $tls.clientAuth }}
         - {name: MUSTER_CERT, value: /etc/muster/server/tls.crt}
@@ -97,6 +116,9 @@ spec:
         - {name: client, containerPort: 2379}
         - {name: peer, containerPort: 2380}
         - {name: metrics, containerPort: 2381}
+        {{- with $token.extraPort }}
+        - {name: client-tls, containerPort: {{ . }}}
+        {{- end }}
       startupProbe:
         httpGet: {path: /livez, port: metrics}
         periodSeconds: 2
@@ -127,6 +149,9 @@ spec:
       volumeMounts:
         - {name: data, mountPath: /var/lib/muster}
         - {name: cluster, mountPath: /etc/muster/cluster, readOnly: true}
+        {{- if $token.existingSecret }}
+        - {name: cluster-token, mountPath: /etc/muster/token, readOnly: true}
+        {{- end }}
         {{- if $tls.enabled }}
         - {name: server-tls, mountPath: /etc/muster/server, readOnly: true}
         - {name: peer-tls, mountPath: /etc/muster/peer, readOnly: true}
@@ -138,6 +163,11 @@ spec:
     - name: cluster
       secret:
         secretName: {{ .Values.joinToken.existingSecret | default (print $name "-cluster") | quote }}
+    {{- with $token.existingSecret }}
+    - name: cluster-token
+      secret:
+        secretName: {{ quote . }}
+    {{- end }}
     {{- if $tls.enabled }}
     - name: server-tls
       secret:

@@ -14,7 +14,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "muster.selector" . | nindent 14 }}
-    - ports: [{port: 2379}]
+    - ports: [{port: 2379}{{ with (.Values.token).extraPort }}, {port: {{ . }}}{{ end }}]
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}

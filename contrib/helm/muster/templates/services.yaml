@@ -11,6 +11,9 @@ spec:
     {{- include "muster.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: client}
+    {{- with (.Values.token).extraPort }}
+    - {name: client-tls, port: {{ . }}, targetPort: client-tls}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -24,5 +27,8 @@ spec:
     {{- include "muster.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 2379, targetPort: client}
+    {{- with (.Values.token).extraPort }}
+    - {name: client-tls, port: {{ . }}, targetPort: client-tls}
+    {{- end }}
     - {name: peer, port: 2380, targetPort: peer}
     - {name: metrics, port: 2381, targetPort: metrics}

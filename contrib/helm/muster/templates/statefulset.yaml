@@ -6,6 +6,7 @@
 {{- if and (not $tls.enabled) (or $tls.clientAuth $tls.serverSecret $tls.peerSecret $tls.certManager.issuerRef) }}
 {{- fail "the values under tls have no effect without tls.enabled=true" }}
 {{- end }}
+{{- include "muster.checkToken" . }}
 {{- $pod := include "muster.pod" . }}
 {{- $checksum := fromYaml $pod | toJson | sha256sum }}
 {{- include "muster.checkRollout" (list . $checksum) -}}
