@@ -1,10 +1,15 @@
-# Three members and Prometheus on one machine. Load the image, and run `docker compose up -d`.
+# Three members and Prometheus on one machine. Load the image, create the cluster's token once
+# in this directory, and start:
 #
-#   clients     127.0.0.1:2379, 127.0.0.1:2479, 127.0.0.1:2579
-#   console     http://127.0.0.1:2379/console
+#   (umask 077; set -C; echo "MUSTER_TOKEN=$(docker run --rm ghcr.io/musterhq/muster:0.3.0 token new)" > token.env)
+#   docker compose up -d
+#   docker compose exec m1 muster status
+#
+#   clients     https://127.0.0.1:2379, https://127.0.0.1:2479, https://127.0.0.1:2579
+#   console     https://127.0.0.1:2379/console
 #   Prometheus  http://127.0.0.1:9090
 #
-# There is no authentication, so the ports are open only to this machine.
+# Clients and browsers need a certificate: `export $(cat token.env); muster cert client root`.
 
 x-member: &member
   image: ghcr.io/musterhq/muster:0.3.0
@@ -12,9 +17,10 @@ x-member: &member
   cap_drop: [ALL]
   security_opt: [no-new-privileges]
   restart: unless-stopped
+  env_file: [token.env]
   environment:
     MUSTER_SEEDS: m1:2380,m2:2380,m3:2380
-    MUSTER_LISTEN: 0.0.0.0:2379
+    MUSTER_LISTEN: https://0.0.0.0:2379 # with https://, a member does not start without the token
     MUSTER_PEER_LISTEN: 0.0.0.0:2380
     MUSTER_LISTEN_METRICS: http://0.0.0.0:2381
 

@@ -8,10 +8,20 @@ single: true
 # A member that has started once stays in its cluster until its data directory is deleted.
 # The seeds are the same on all machines. The other addresses are this machine's.
 #
+# token-file: /etc/muster/token
 # seeds: 192.0.2.1:2380,192.0.2.2:2380,192.0.2.3:2380
 # peer-listen: 192.0.2.1:2380
 # listen: 192.0.2.1:2379,127.0.0.1:2379
 # listen-metrics: http://192.0.2.1:2381
+#
+# With the token, both ports use TLS. Create it once, and copy it to the other machines:
+#
+#   (umask 077; muster token new > token)
+#
+# Then run these commands as root on each machine:
+#
+#   install -m 640 -g muster token /etc/muster/token
+#   export MUSTER_TOKEN_FILE=/etc/muster/token    # for `muster status` and the other commands
 
 # The name must be unique in the cluster. The default is the host name.
 # name: m1
@@ -23,7 +33,10 @@ data-dir: /var/lib/muster/data
 # How long old revisions are kept. By default, they are kept until a client compacts them.
 # auto-compaction-retention: 1h
 
-# TLS for clients and between members. The user muster must be able to read the files.
+# Records who did what, in one line of JSON for each request.
+# audit-log: /var/log/muster/audit.log
+
+# TLS with your own certificates instead of the token. The user muster must be able to read them.
 # tls-cert: /etc/muster/server.crt
 # tls-key: /etc/muster/server.key
 # tls-ca: /etc/muster/ca.crt

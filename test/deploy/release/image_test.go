@@ -110,9 +110,10 @@ func TestImageExplainsWhyItDoesNotStart(t *testing.T) {
 	}
 	run(t, "mkdir", "/run/owned-by-root")
 	for args, want := range map[string]string{
-		"-e ALLOW_NONE_AUTHENTICATION=no IMAGE":                   "ETCD_ROOT_PASSWORD is empty or not set",
-		"-e ETCD_ROOT_PASSWORD=p IMAGE serve --single":            "does not read ETCD_ROOT_PASSWORD",
-		"-v /run/owned-by-root:/data IMAGE etcd --data-dir /data": "runs as user 65532",
+		"-e ALLOW_NONE_AUTHENTICATION=no IMAGE":                               "ETCD_ROOT_PASSWORD is empty or not set",
+		"-e ETCD_ROOT_PASSWORD=p IMAGE serve --single":                        "does not read ETCD_ROOT_PASSWORD",
+		"-v /run/owned-by-root:/data IMAGE etcd --data-dir /data":             "runs as user 65532",
+		"-e MUSTER_TOKEN= IMAGE serve --single --listen https://0.0.0.0:2379": "--token-file",
 		"IMAGE sh -c etcd": "no shell",
 	} {
 		if out, err := try(podman("run --rm --timeout 60 --network none" + restricted + args)...); err == nil || !strings.Contains(out, want) {
@@ -156,20 +157,42 @@ func TestComposeFile(t *testing.T) {
 		tar -cf ../prometheus.tar .
 		podman import --change 'CMD ["/server","--config.file=/etc/prometheus/prometheus.yml","--storage.tsdb.path=/prometheus"]' \
 			../prometheus.tar "$(grep -o 'quay.io/.*' "$0")"`, dist(t, "compose.yaml"))
-	compose := func(args ...string) {
-		out := run(t, append([]string{"podman-compose", "-p", "test", "-f", dist(t, "compose.yaml")}, args...)...)
-		logOnFailure(t, "echo", out)
-	}
+	run(t, "sh", "-ec", `mkdir /run/compose; cd "$0"; cp compose.yaml compose-prometheus.yaml alerts.yaml /run/compose`, dist(t, "."))
 	muster := unpack(t) + "/muster"
-	compose("up", "-d")
-	awaitHealthy(t, "test_m1_1")
+	t.Chdir("/run/compose")
+	var output string
+	compose := func(args ...string) {
+		out := run(t, append([]string{"podman-compose", "-p", "test"}, args...)...)
+		logOnFailure(t, "echo", out)
+		output += out
+	}
+
+	// The volumes come from the file of earlier releases, which had no token.
+	run(t, "sh", "-ec", `sed '/env_file/d; s,https://,,' compose.yaml >earlier.yaml`)
+	compose("-f", "earlier.yaml", "up", "-d", "m1", "m2", "m3")
 	await(t, "written", command(muster, "put", "greeting", "hello"))
+	compose("-f", "earlier.yaml", "down")
+
+	run(t, "sh", "-ec", `eval "$(sed -n '/token new/{s/^#//; s/docker/podman/; p}' compose.yaml)"`)
+	token, ok := strings.CutPrefix(run(t, "cat", "token.env"), "MUSTER_TOKEN=muster1-")
+	if !ok {
+		t.Fatal("the command in compose.yaml has created no token")
+	}
+	compose("up", "-d") // the new containers have other IP addresses
+	awaitHealthy(t, "test_m1_1")
+	await(t, "ready", command(podman("exec test_m2_1 muster healthcheck")...))
+	await(t, "hello", command(podman("exec test_m1_1 muster get greeting")...))
+	await(t, "wrote", command("sh", "-ec", `export $(cat token.env); "$0" cert client root`, muster))
+	read := []string{muster, "get", "greeting", "--endpoint", "127.0.0.1:2579", "--cacert", "root-ca.crt"}
+	await(t, "hello", command(append(read, "--cert", "root.crt", "--key", "root.key")...))
+	if out, err := try(read...); err == nil {
+		t.Errorf("a client without a certificate has read %q", out)
+	}
+	if strings.Contains(output, token) {
+		t.Error("podman-compose has printed the token")
+	}
 	awaitMonitored(t, 3)
 
 	run(t, podman("kill test_m3_1")...)
 	awaitMonitored(t, 2)
-
-	compose("down")
-	compose("up", "-d") // the new containers have other IP addresses
-	await(t, "hello", command(muster, "get", "greeting", "--endpoint", "127.0.0.1:2579"))
 }

@@ -27,6 +27,7 @@ const (
 type machine struct {
 	t   *testing.T
 	pid string
+	env string // one more variable for its scripts, or ""
 }
 
 // boot starts a machine in an isolated test. All machines share the test's network.
@@ -47,7 +48,7 @@ func boot(t *testing.T, name string) machine {
 		systemd-id128 new >etc/machine-id`, root)
 	nspawn := background(t, inCgroup("/sys/fs/cgroup/"+name, "systemd-nspawn", "--register=no", "--keep-unit", "--link-journal=no",
 		"--resolv-conf=off", "--directory", root, "--bind-ro", dist(t, ".")+":/dist", "--boot", "systemd.unit=sysinit.target")...)
-	m := machine{t, await(t, "", command("pgrep", "-x", "-P", fmt.Sprint(nspawn.Pid), "systemd"))}
+	m := machine{t: t, pid: await(t, "", command("pgrep", "-x", "-P", fmt.Sprint(nspawn.Pid), "systemd"))}
 	m.await("active", "systemctl is-active sysinit.target")
 	logOnFailure(t, m.shell("journalctl -n 20 -u muster")...)
 	return m
@@ -55,6 +56,9 @@ func boot(t *testing.T, name string) machine {
 
 // shell returns the command line that runs a script on the machine.
 func (m machine) shell(script string) []string {
+	if m.env != "" {
+		script = "export " + m.env + "\n" + script
+	}
 	return []string{"nsenter", "--all", "--target", m.pid, "/usr/bin/env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "sh", "-ec", script}
 }
 
@@ -88,10 +92,17 @@ func testCluster(t *testing.T, install, upgrade string) {
 		return
 	}
 	var machines []machine
+	var token string
 	for i := 1; i <= 3; i++ {
 		m := boot(t, fmt.Sprint("m", i))
 		m.run(install)
-		m.run(fmt.Sprintf(`sed -i -e '/^single/d; /192.0.2/s/^# //; s/,127.0.0.1:2379//' \
+		if i == 1 {
+			token = m.run("muster token new")
+			m.run("sed -i '/audit-log:/s/^# //' /etc/muster/muster.yaml") // not on the member that SIGHUP must end below
+		}
+		m.run("umask 077; echo " + token + " >token; install -m 640 -g muster token /etc/muster/token")
+		m.env = "MUSTER_TOKEN_FILE=/etc/muster/token"
+		m.run(fmt.Sprintf(`sed -i -e '/^single/d; /192.0.2\|token-file:/s/^# //; s/,127.0.0.1:2379//' \
 			-e '/listen/s/192.0.2.1/127.0.0.%d/; s/192.0.2/127.0.0/g' /etc/muster/muster.yaml
 			systemctl enable --now --no-block muster`, i))
 		if i == 1 { // it is not ready without the other founders
@@ -104,6 +115,10 @@ func testCluster(t *testing.T, install, upgrade string) {
 		m.await("active", "systemctl is-active muster")
 	}
 	machines[0].await("written", "muster put greeting hello --endpoint 127.0.0.1:2379")
+	machines[0].await(`"key":"greeting"`, "cat /var/log/muster/audit.log")
+	machines[0].await("hello", `muster cert client root
+		MUSTER_TOKEN_FILE= muster get greeting --cacert root-ca.crt --cert root.crt --key root.key`)
+	machines[0].await("certificate", "! MUSTER_TOKEN_FILE= muster get greeting --cacert root-ca.crt")
 
 	background(t, "prometheus", "--config.file", dist(t, "prometheus.yaml"), "--storage.tsdb.path=/run/prometheus")
 	awaitMonitored(t, 3)
