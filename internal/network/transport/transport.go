@@ -151,6 +151,7 @@ type Transport struct {
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup // all goroutines and calls
 	unreachable unreachable
+	ports       portChecks
 
 	mu      sync.Mutex
 	started bool

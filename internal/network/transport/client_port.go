@@ -1,0 +1,150 @@
+package transport
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+var (
+	errClientPort = fmt.Errorf("%w: it is a client port of muster or etcd; use the node's peer port, which is 2380 by default",
+		ErrNotMuster)
+	// errHTTPSPort is the result for a port that says no more without a client certificate.
+	errHTTPSPort = fmt.Errorf("%w: it serves HTTPS, like a client port or a port of etcd; use the peer port of a muster node",
+		ErrNotMuster)
+)
+
+// portCheckInterval is the minimum time between two checks of one address.
+const portCheckInterval = 30 * time.Second
+
+// portChecks holds what is known about the addresses at which no muster node has greeted.
+type portChecks struct {
+	mu     sync.Mutex
+	byAddr map[string]*portCheck
+}
+
+type portCheck struct {
+	began  time.Time
+	result error // nil unless the address is known to be a client port
+}
+
+// explainPort returns the error for a call to a seed at addr whose connection ended with err, which may
+// be nil. A client port just waits or hangs up when it is greeted, so explainPort asks it over HTTP. It does
+// that in the background, and later calls get the result. The caller must have called begin.
+func (t *Transport) explainPort(addr string, err error) error {
+	p := &t.ports
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	refusal, refused := errors.AsType[*wire.Refusal](err)
+	byCertificate := refused && refusal.Code.TLS() && refusal.Code != wire.RefusedTLSExpected
+	own, ownRefusal := errors.AsType[*OwnRefusal](err)
+	otherMode := ownRefusal && own.Refusal.Code == wire.RefusedTLSExpected
+	if !byCertificate && !otherMode && !errors.Is(err, ErrNotMuster) && !errors.Is(err, errNoGreeting) &&
+		!errors.Is(err, context.DeadlineExceeded) && !isHangUp(err) && !isTLSAlert(err) {
+		delete(p.byAddr, addr)
+		return err
+	}
+	if p.byAddr == nil {
+		p.byAddr = map[string]*portCheck{}
+	}
+	check := p.byAddr[addr]
+	if check == nil {
+		maps.DeleteFunc(p.byAddr, func(_ string, c *portCheck) bool { return time.Since(c.began) > 2*portCheckInterval })
+		check = &portCheck{}
+		p.byAddr[addr] = check
+	}
+	if time.Since(check.began) >= portCheckInterval {
+		check.began = time.Now()
+		t.wg.Go(func() {
+			result := t.checkPort(addr, otherMode)
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			if result != nil && check.result == nil {
+				t.cfg.Logger.Warn("the address of a seed is wrong", "addr", addr, "err", result)
+			}
+			check.result = result
+		})
+	}
+	if check.result != nil {
+		return fmt.Errorf("%s: %w", addr, check.result)
+	}
+	return err
+}
+
+// isTLSAlert reports whether the other side has ended the connection with a TLS alert.
+func isTLSAlert(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
+}
+
+// checkPort returns an error if addr is a client port. otherMode says that the other side was seen to use
+// plain text while this node uses TLS, or the reverse. Without such a sign checkPort keeps to this node's
+// mode, because a muster node that was only slow would report that its peer uses the wrong one.
+func (t *Transport) checkPort(addr string, otherMode bool) error {
+	network := t.cfg.Network
+	secure, usesTLS := network.(secureNetwork)
+	if usesTLS {
+		network = secure.Network
+	}
+	// exchange runs talk on a new connection. If protocol is not empty, the connection uses TLS and offers it.
+	exchange := func(protocol string, talk func(net.Conn) bool) bool {
+		ctx, cancel := context.WithTimeout(t.ctx, t.cfg.DialTimeout)
+		defer cancel()
+		raw, err := network.Dial(ctx, addr)
+		if err != nil {
+			return false
+		}
+		defer raw.Close()
+		defer context.AfterFunc(ctx, func() { raw.Close() })()
+		if protocol == "" {
+			return talk(raw)
+		}
+		// Nothing secret is sent, and the response decides only the text of an error.
+		return talk(tls.Client(raw, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}}))
+	}
+	if usesTLS == otherMode {
+		var wantsTLS bool
+		isClientPort := exchange("", func(c net.Conn) bool {
+			response, err := askHealth(c)
+			wantsTLS = len(response) == 0 && (err == nil || isHangUp(err)) || bytes.Contains(response, []byte("https")) ||
+				bytes.Contains(response, []byte("HTTPS"))
+			return hasHealth(response)
+		})
+		if isClientPort {
+			return errClientPort
+		}
+		if usesTLS || !wantsTLS {
+			return nil
+		}
+	}
+	// A client port offers HTTP/2 before it checks the client's certificate. A peer port of muster doesn't.
+	if !exchange("h2", func(c net.Conn) bool {
+		return c.(*tls.Conn).Handshake() == nil && c.(*tls.Conn).ConnectionState().NegotiatedProtocol == "h2"
+	}) {
+		return nil
+	}
+	if exchange("http/1.1", func(c net.Conn) bool { response, _ := askHealth(c); return hasHealth(response) }) {
+		return errClientPort
+	}
+	return errHTTPSPort
+}
+
+// askHealth sends a request that the client ports of muster and etcd answer without a leader. Their
+// peer ports don't have this path.
+func askHealth(c net.Conn) (response []byte, err error) {
+	if _, err := io.WriteString(c, "GET /health?serializable=true HTTP/1.0\r\nHost: localhost\r\n\r\n"); err != nil {
+		return nil, err
+	}
+	return io.ReadAll(io.LimitReader(c, 4<<10))
+}
+
+func hasHealth(response []byte) bool { return bytes.Contains(response, []byte(`"health":`)) }
