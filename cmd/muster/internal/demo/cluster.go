@@ -4,9 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -23,7 +22,8 @@ const stopTime = 5 * time.Second
 type demoCluster struct {
 	dir     string
 	members []*member
-	ports   *loopback.Ports // reserved for the members while they don't run
+	ports   *loopback.Ports                                         // reserved for the members while they don't run
+	muster  func(ctx context.Context, out io.Writer, args []string) // see Options
 }
 
 type member struct {
@@ -33,6 +33,7 @@ type member struct {
 	mu    sync.Mutex
 	srv   *server.Server // nil if the member doesn't run
 	state string         // why it doesn't run, such as "stopped"
+	wiped bool           // its data was deleted in this demo
 }
 
 // openCluster reads the members of an earlier demo in dir, and adds members until there
@@ -69,7 +70,13 @@ func (c *demoCluster) start(ctx context.Context, m *member) error {
 			cfg.Seeds = append(cfg.Seeds, o.Peer)
 		}
 	}
-	if len(cfg.Seeds) == 1 && !m.joins {
+	if m.wiped && len(c.members) > 1 {
+		// The member may be the only founder, and must not found a second cluster.
+		cfg.Seeds, cfg.JoinOnly = nil, true
+		for _, o := range c.members {
+			cfg.Seeds = append(cfg.Seeds, o.Peer)
+		}
+	} else if len(cfg.Seeds) == 1 && !m.joins {
 		cfg.Seeds, cfg.Single = nil, true
 	}
 	srv, err := server.Start(ctx, server.Config{Listen: m.Client, Node: cfg})
@@ -102,36 +109,6 @@ func (m *member) detach(state string) *server.Server {
 		m.srv, m.state = nil, state
 	}
 	return srv
-}
-
-// command executes a line that the user typed, and returns the text to print.
-func (c *demoCluster) command(ctx context.Context, line string) string {
-	action, name, _ := strings.Cut(line, " ")
-	state := map[string]string{"start": "started", "stop": "stopped", "kill": "killed"}[action]
-	if state == "" || name == "" {
-		return fmt.Sprintf("unknown command %q; the commands are kill NAME, stop NAME, start NAME, status and quit", line)
-	}
-	i := slices.IndexFunc(c.members, func(m *member) bool { return m.Name == strings.TrimSpace(name) })
-	if i < 0 {
-		return fmt.Sprintf("there is no member %q", name)
-	}
-	m := c.members[i]
-	var err error
-	if action == "start" {
-		err = c.start(ctx, m)
-	} else if srv := m.detach(state); srv == nil {
-		return m.Name + " is not running"
-	} else if action == "kill" {
-		err = srv.Close()
-	} else {
-		ctx, cancel := context.WithTimeout(ctx, stopTime)
-		defer cancel()
-		err = srv.Stop(ctx)
-	}
-	if err != nil {
-		return err.Error()
-	}
-	return m.Name + " was " + state
 }
 
 // close ends all members at once, without a transfer of leadership.

@@ -1,5 +1,5 @@
 // Package demo runs a whole cluster in one process, to try muster out. Its members are
-// ordinary servers. Commands on standard input stop and start them.
+// ordinary servers. Commands on standard input stop, start and wipe them, and send them requests.
 package demo
 
 import (
@@ -27,6 +27,8 @@ type Options struct {
 	Program       string // how to run muster, for hints
 	In            io.Reader
 	Out           io.Writer
+	// Muster runs a command line of muster, and prints its result or its error to out.
+	Muster func(ctx context.Context, out io.Writer, args []string)
 }
 
 // Run runs a cluster until stop receives a value or the user types "quit". A temporary
@@ -48,6 +50,7 @@ func Run(ctx context.Context, opt Options, stop <-chan struct{}) (err error) {
 	if err != nil {
 		return err
 	}
+	c.muster = opt.Muster
 	defer func() { err = errors.Join(err, c.close()) }()
 	fmt.Fprintf(opt.Out, "muster demo: %d members in this process; data in %s (%s)\n", len(c.members), opt.Dir, fate)
 	for _, m := range c.members {
@@ -74,6 +77,7 @@ func (c *demoCluster) watch(ctx context.Context, opt Options, stop <-chan struct
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	ready, printed := false, ""
+	var result chan string // not nil while a command runs; the next line waits, so that commands keep their order
 	for start := time.Now(); ; {
 		v := c.view()
 		if s := v.summary(); s != printed {
@@ -88,8 +92,15 @@ func (c *demoCluster) watch(ctx context.Context, opt Options, stop <-chan struct
 			}
 			fmt.Fprint(opt.Out, c.hints(opt.Program))
 		}
+		next := typed
+		if result != nil {
+			next = nil
+		}
 		select {
 		case <-tick.C:
+		case text := <-result:
+			fmt.Fprintln(opt.Out, text)
+			result = nil
 		case <-deadline:
 			return fmt.Errorf("not every member was ready within %s", readyTime)
 		case <-stop:
@@ -99,7 +110,7 @@ func (c *demoCluster) watch(ctx context.Context, opt Options, stop <-chan struct
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
-		case line, open := <-typed:
+		case line, open := <-next:
 			switch line {
 			case "":
 				if !open {
@@ -112,7 +123,9 @@ func (c *demoCluster) watch(ctx context.Context, opt Options, stop <-chan struct
 			case "status":
 				v.table(opt.Out)
 			default:
-				commands.Go(func() { fmt.Fprintln(opt.Out, c.command(ctx, line)) })
+				done := make(chan string, 1)
+				commands.Go(func() { done <- c.command(ctx, line) })
+				result = done
 			}
 		}
 	}
@@ -130,7 +143,7 @@ func (c *demoCluster) hints(program string) string {
   %s get a --endpoint %s
   %[2]s status --endpoint %[4]s
 In a browser: http://%[4]s/console
-Here: type "kill %[5]s", "start %[5]s" or "status", then Enter. Ctrl-C ends the demo.
+Here: type "put a b", "get a", "kill %[5]s", "wipe %[5]s", "start %[5]s", "why" or "status", then Enter. Ctrl-C ends the demo.
 `, strings.Join(clients, ","), program, last.Client, first.Client, last.Name)
 }
 

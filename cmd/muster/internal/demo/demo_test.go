@@ -157,7 +157,9 @@ func TestDemoCommands(t *testing.T) {
 	c := &demoCluster{members: []*member{{addrs: addrs{Name: "n1"}, state: "stopped"}}}
 	for line, want := range map[string]string{
 		"dance n1": "unknown command", "stop": "unknown command", "stop n9": `no member "n9"`,
-		"stop n1": "n1 is not running", "kill n1": "n1 is not running",
+		"stop n1": "n1 is not running", "kill n1": "n1 is not running", "why n1": "n1 is not running",
+		"put a": "unknown command", "get a b": "unknown command", "wipe": "unknown command", "wipe ..": "no member",
+		"get a": "no member is running",
 	} {
 		if got := c.command(t.Context(), line); !strings.Contains(got, want) {
 			t.Errorf("%q: %s, want %q", line, got, want)
