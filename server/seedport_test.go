@@ -28,14 +28,16 @@ func TestClientPortAmongTheSeedsIsNamed(t *testing.T) {
 		s, _ := single(t, func(c *Config) { c.TLS = port.tls })
 		says[strings.TrimPrefix(s.ClientAddr(), "https://")] = port.want
 	}
-	for name, peerTLS := range map[string]muster.PeerTLS{"plain": {}, "TLS": {CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File}} {
+	for name, cfg := range map[string]muster.Config{
+		"plain": {},
+		"TLS":   {PeerTLS: muster.PeerTLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File}},
+		"token": {Token: muster.NewToken(time.Hour)},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			log := &logged{}
-			cfg := muster.Config{
-				Name: "n2", DataDir: t.TempDir(), PeerListen: "127.0.0.1:0", JoinOnly: true, PeerTLS: peerTLS,
-				Logger: slog.New(slog.NewTextHandler(log, nil)),
-			}
+			cfg.Name, cfg.DataDir, cfg.PeerListen, cfg.JoinOnly = "n2", t.TempDir(), "127.0.0.1:0", true
+			cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
 			for addr := range says {
 				cfg.Seeds = append(cfg.Seeds, addr)
 			}

@@ -44,12 +44,8 @@ func (t *Transport) explainPort(addr string, err error) error {
 	p := &t.ports
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	refusal, refused := errors.AsType[*wire.Refusal](err)
-	byCertificate := refused && refusal.Code.TLS() && refusal.Code != wire.RefusedTLSExpected
-	own, ownRefusal := errors.AsType[*OwnRefusal](err)
-	otherMode := ownRefusal && own.Refusal.Code == wire.RefusedTLSExpected
-	if !byCertificate && !otherMode && !errors.Is(err, ErrNotMuster) && !errors.Is(err, errNoGreeting) &&
-		!errors.Is(err, context.DeadlineExceeded) && !isHangUp(err) && !isTLSAlert(err) {
+	possible, otherMode := mayBeClientPort(err)
+	if !possible {
 		delete(p.byAddr, addr)
 		return err
 	}
@@ -80,21 +76,27 @@ func (t *Transport) explainPort(addr string, err error) error {
 	return err
 }
 
-// isTLSAlert reports whether the other side has ended the connection with a TLS alert.
-func isTLSAlert(err error) bool {
+// mayBeClientPort reports whether a client port can cause a connection to fail with err. otherMode
+// is true if one side has used TLS and the other plain text.
+func mayBeClientPort(err error) (possible, otherMode bool) {
+	if own, ok := errors.AsType[*OwnRefusal](err); errors.Is(err, errNoToken) || ok && own.Refusal.Code == wire.RefusedTLSExpected {
+		return true, true
+	}
+	if r, ok := errors.AsType[*wire.Refusal](err); ok {
+		return r.Code == wire.RefusedTLSAuthority || r.Code == wire.RefusedTLSCertificate, false
+	}
 	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op == "remote error"
+	alert := ok && op.Op == "remote error"
+	return alert || isHangUp(err) || errors.Is(err, ErrNotMuster) || errors.Is(err, errNoGreeting) ||
+		errors.Is(err, context.DeadlineExceeded), false
 }
 
 // checkPort returns an error if addr is a client port. otherMode says that the other side was seen to use
 // plain text while this node uses TLS, or the reverse. Without such a sign checkPort keeps to this node's
 // mode, because a muster node that was only slow would report that its peer uses the wrong one.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
-	network := t.cfg.Network
-	secure, usesTLS := network.(secureNetwork)
-	if usesTLS {
-		network = secure.Network
-	}
+	network, port := t.withoutTLS()
+	usesTLS := port != nil || t.cfg.Keyring != nil
 	// exchange runs talk on a new connection. If protocol is not empty, the connection uses TLS and offers it.
 	exchange := func(protocol string, talk func(net.Conn) bool) bool {
 		ctx, cancel := context.WithTimeout(t.ctx, t.cfg.DialTimeout)
