@@ -29,7 +29,8 @@ func (s *starting) useStored(nc *node.Config) {
 		return
 	}
 	if addr := s.cfg.Readvertise(self, all); addr != "" && addr != nc.Self.PeerAddr {
-		s.cfg.Logger.Info("this member advertises the address under which its cluster knows it", "addr", addr, "configured", nc.Self.PeerAddr)
+		s.cfg.Logger.Info("this member advertises the address under which its cluster knows it",
+			"addr", addr, "configured", nc.Self.PeerAddr)
 		nc.Self.PeerAddr = addr
 	}
 }

@@ -77,7 +77,8 @@ func TestSettings(t *testing.T) {
 				"--cipher-suites=TLS_RSA_WITH_AES_256_GCM_SHA384,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_3DES_EDE_CBC_SHA")
 			m.awaitReady()
 			m.ctl("put", "key", "value")
-			_, err := c.tool("etcdctl", "--endpoints=https://"+m.Client, "--insecure-skip-tls-verify", "--command-timeout=20s", "get", "key")
+			_, err := c.tool("etcdctl", "--endpoints=https://"+m.Client,
+				"--insecure-skip-tls-verify", "--command-timeout=20s", "get", "key")
 			c.check(err)
 		}},
 		{name: "Unix sockets between members", steps: func(c *cluster) {
@@ -85,7 +86,8 @@ func TestSettings(t *testing.T) {
 			c.check(err)
 			c.Cleanup(func() { os.RemoveAll(dir) })
 			m, url := c.newMember(), "unix://"+dir+"/peer"
-			m.initial = []string{"--listen-peer-urls=" + url, "--initial-advertise-peer-urls=" + url, "--listen-metrics-urls=unix://" + dir + "/m"}
+			m.initial = []string{"--listen-peer-urls=" + url, "--initial-advertise-peer-urls=" + url}
+			m.initial = append(m.initial, "--listen-metrics-urls=unix://"+dir+"/metrics")
 			c.startAll(m)
 			m.put("key", "value")
 			m.Kill()
@@ -122,7 +124,9 @@ func TestPeerPort(t *testing.T) {
 			m.add(learner, "--learner")
 			var want, got []*pb.Member // encoding/json matches the names of the fields without regard to case
 			for _, e := range m.list() {
-				want = append(want, &pb.Member{ID: e.ID, Name: e.Name, PeerURLs: e.PeerURLs, ClientURLs: e.ClientURLs, IsLearner: e.IsLearner})
+				want = append(want, &pb.Member{
+					ID: e.ID, Name: e.Name, PeerURLs: e.PeerURLs, ClientURLs: e.ClientURLs, IsLearner: e.IsLearner,
+				})
 			}
 			header := c.getJSON(m.peerURL()+"/members", nil, &got)
 			if !reflect.DeepEqual(got, want) || header.Get("X-Etcd-Cluster-ID") != strconv.FormatUint(m.status().Header.ClusterId, 16) {

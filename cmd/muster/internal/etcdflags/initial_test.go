@@ -61,7 +61,8 @@ func TestInitialMembers(t *testing.T) {
 			"a.example.org:2381", "b.example.org:2381,c.example.org:2381,a.example.org:2381"},
 	} {
 		_, cfg, err := parse(t, nil, strings.Fields(tt.flags)...)
-		if n := cfg.Node; err != nil || n.PeerAdvertise != tt.own || strings.Join(n.Seeds, ",") != tt.seeds || n.Single != (tt.seeds == "") {
+		if n := cfg.Node; err != nil || n.PeerAdvertise != tt.own || strings.Join(n.Seeds, ",") != tt.seeds ||
+			n.Single != (tt.seeds == "") {
 			t.Errorf("%s: advertises %s, seeds %s, %v", tt.flags, n.PeerAdvertise, n.Seeds, err)
 		}
 	}
