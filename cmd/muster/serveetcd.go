@@ -56,6 +56,13 @@ func parseServe(args []string, env map[string]string, etcd *container.Settings) 
 	return flags, result, err
 }
 
+// isNewWithoutCluster reports whether the data directory doesn't exist, and no setting says how to find a cluster.
+func isNewWithoutCluster(flags *serveflags.Flags) bool {
+	cfg, err := flags.ServerConfig(nil) // serve reports the error
+	_, statErr := os.Stat(cfg.Node.DataDir)
+	return err == nil && errors.Is(statErr, os.ErrNotExist) && errors.Is(cfg.Node.Validate(), muster.ErrNoWay)
+}
+
 func (a *app) serveEtcdCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: etcdCommand, Hidden: true, DisableFlagParsing: true,
@@ -89,6 +96,9 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 				if err := result.Discover(cmd.Context(), func(text string) { fmt.Fprintln(a.err, text) }); err != nil {
 					return err
 				}
+			}
+			if result.NoCluster != nil && isNewWithoutCluster(flags) {
+				return exit.Usagef("%w", result.NoCluster) // before anything creates the data directory
 			}
 			warnings := result.Notes
 			if warning, err := forceNewCluster(cmd.Context(), flags.NodeConfig().DataDir, result.ForceNew); err != nil {

@@ -175,8 +175,9 @@ snapshot-count: 10000
 			ETCD_INITIAL_CLUSTER=default=http://localhost:2380 ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster
 			ETCD_INITIAL_CLUSTER_STATE=new`},
 	{name: "etcd.conf.yml.sample",
-		idle: "--snapshot-count --max-snapshots --max-wals --discovery-fallback --strict-reconfig-check --peer-client-cert-auth --self-signed-cert-validity " +
-			"--logger --proxy --proxy-failure-wait --proxy-refresh-interval --proxy-dial-timeout --proxy-write-timeout --proxy-read-timeout", file: `
+		idle: "--snapshot-count --max-snapshots --max-wals --discovery-fallback --strict-reconfig-check " +
+			"--peer-client-cert-auth --self-signed-cert-validity --logger --proxy --proxy-failure-wait " +
+			"--proxy-refresh-interval --proxy-dial-timeout --proxy-write-timeout --proxy-read-timeout", file: `
 name: 'default'
 data-dir:
 wal-dir:
