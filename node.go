@@ -170,6 +170,10 @@ func (n *Node) Plan(ctx context.Context, suppose string) (event.Forecast, error)
 
 // Transfer transfers leadership to the voter with the given ID. If the ID is 0, it chooses
 // the voter with the longest log. Transfer returns when this node sees the new leader.
+//
+// The ID may also be that of a learner that was announced as a voter or promoted with
+// [Node.Promote], and for which the policy had no vote. It is made a voter first, even if the
+// number of voters is then even.
 func (n *Node) Transfer(ctx context.Context, to cluster.NodeID) error {
 	return n.node().Transfer(ctx, to)
 }

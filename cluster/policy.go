@@ -44,6 +44,12 @@ type Policy struct {
 	// Join says which new nodes are added. The default is [JoinApproved] while the data is
 	// confidential (see Config.Confidential in package muster), and otherwise [JoinOpen].
 	Join JoinPolicy `json:"join,omitempty"`
+
+	// AllVote gives every member a vote, as in etcd, even if the number of voters is then even.
+	// Only the second member of a cluster of one remains a learner, because its failure would
+	// stop the cluster. AllVote has no effect while TargetVoters is set. Unlike the other
+	// fields, it is not stored in the log: set it in the configuration of every node.
+	AllVote bool `json:"-"`
 }
 
 // JoinPolicy says which new nodes a cluster adds.
@@ -186,6 +192,7 @@ func (p Policy) Or(o Policy) Policy {
 			_ = p.Set(key, o.Get(key)) // Set accepts whatever Get returns
 		}
 	}
+	p.AllVote = p.AllVote || o.AllVote
 	return p
 }
 

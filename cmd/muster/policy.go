@@ -17,7 +17,7 @@ import (
 // default.
 var settings = map[string]struct{ meaning, def string }{
 	"target-voters": {"how many voters the cluster should have; an odd number",
-		"5; 3 with fewer than five members, 1 with fewer than three"},
+		"5; 3 with fewer than five members, 1 with fewer than three; all with --etcd-flags"},
 	"floor":        {"minimum number of voters; no automatic change and no removal may go below it", "the target"},
 	"stability":    {"how long a learner must have responded without interruption before it may vote", "10 heartbeats"},
 	"dead-after":   {"how long a voter must be silent before a standby replaces it", "30s"},

@@ -46,6 +46,7 @@ func parseServe(args []string, env map[string]string, etcd *container.Settings) 
 	} else if result, err = etcd.Parse(args, set); err == nil {
 		flags.SetRootPassword(etcd.RootPassword)
 		result.Configure(flags.NodeConfig())
+		flags.NodeConfig().Policy.AllVote = true
 		result.Notes = slices.Concat(etcd.Notes, result.Notes)
 	}
 	if err != nil {

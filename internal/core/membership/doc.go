@@ -4,7 +4,7 @@
 // [Plan] is a function from the [State] of the cluster and the [Policy] to one
 // [Change], which may be empty, and the reasons for it. It keeps nothing between
 // two calls. Package replica calls it on the leader every few ticks. [PlanRemove],
-// [PlanPromote] and [PlanStandDown] plan changes that somebody asks for, and
+// [PlanPromote], [PlanLead] and [PlanStandDown] plan changes that somebody asks for, and
 // [Forecast] answers what would happen without doing it. A Change is applied as a
 // whole, with joint consensus if necessary (Raft thesis, section 4.3).
 //
@@ -12,7 +12,7 @@
 //
 //   - The planner promotes learners until there are [Target] voters, an odd number.
 //     So one voter becomes three in one change, and three become five. All other
-//     members are learners on standby.
+//     members are learners on standby. With [Policy.AllVote] they are promoted too.
 //   - Durability comes before an odd number. A removal takes only the vote of the
 //     removed member, and may leave two or four voters. They survive no more
 //     failures than one or three, but store each write on one more disk.
@@ -37,7 +37,8 @@
 //     (voter_count.go).
 //  3. Replace dead voters by learners (replace_voter.go). Without a learner that
 //     is ready, a dead voter keeps its vote, unless the minimum number of voters
-//     allows two of them to be demoted.
+//     allows two of them to be demoted. With [Policy.AllVote], a standby that
+//     replaces nobody is promoted before that demotion.
 //  4. Move votes from crowded zones to emptier ones (zones.go).
 //  5. Remove learners that have been silent for long, if nothing depends on them
 //     (remove_learner.go).

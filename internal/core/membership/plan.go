@@ -69,7 +69,7 @@ func (v *view) blocker() *event.Reason {
 func (v *view) nextChange() (Change, Why) {
 	for _, rule := range []func() (Change, Why){
 		v.removeReplaced, v.removeUnseen, v.demoteSurplus, v.promoteMissing, v.replaceVoters,
-		v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
+		v.promoteLast, v.demoteDead, v.spreadZones, v.removeDead, v.moveLeader,
 	} {
 		if c, why := rule(); !c.Empty() {
 			return c.sorted(), why

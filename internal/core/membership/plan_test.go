@@ -99,7 +99,9 @@ func restless(s State, p Policy, why Why) string {
 	switch n := len(v.voters); {
 	case n < v.target && len(spare) >= 1+n%2 && keepsQuorum(v.voters, 1+n%2):
 		return "voters are missing, and learners are ready"
-	case n > 2 && n > v.target && n-1-n%2 >= v.minVoters && (len(s.Removed) == 0 || n >= v.policy.TargetVoters):
+	case p.AllVote && len(spare) > 0 && keepsQuorum(v.voters, 1):
+		return "all are to vote, and a learner is ready"
+	case !p.AllVote && n > 2 && n > v.target && n-1-n%2 >= v.minVoters && (len(s.Removed) == 0 || n >= v.policy.TargetVoters):
 		return "there are too many voters"
 	case p.MinVoters > 0 && len(v.dead()) >= 2 && n-2 >= p.MinVoters:
 		return "two dead count against the quorum"

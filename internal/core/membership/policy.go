@@ -18,6 +18,7 @@ type Policy struct {
 	DeadTicks          int      // when a silent voter is replaced by a learner; 0 means never
 	RemoveTicks        int      // when a silent learner is removed if nothing depends on it; 0 means never
 	LeaderZones        []string // preferred zones of the leader, best first
+	AllVote            bool     // standbys are promoted even if the number of voters becomes even; TargetVoters is ignored
 
 	// Tick is the length of a tick. It is used only to print durations in messages. If it
 	// is 0, durations are printed in ticks.
@@ -49,6 +50,7 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 		DeadTicks:          ticks(p.DeadAfter, defaultDeadAfter),
 		RemoveTicks:        ticks(p.RemoveAfter, defaultRemoveAfter),
 		LeaderZones:        p.LeaderZones,
+		AllVote:            p.AllVote && p.TargetVoters == 0,
 		Tick:               tick,
 	}
 }
@@ -58,11 +60,19 @@ func PolicyOf(p cluster.Policy, tick cluster.Duration) Policy {
 // Policy.TargetVoters. With the default policy that is 5, or 3 with fewer than five
 // members, or 1 with fewer than three.
 func Target(members int, p Policy) int {
-	n := min(members, cmp.Or(p.TargetVoters, cluster.DefaultTargetVoters))
+	n := min(members, p.voterLimit())
 	if n%2 == 0 {
 		n--
 	}
 	return max(n, 1)
+}
+
+// voterLimit returns TargetVoters or its default.
+func (p Policy) voterLimit() int {
+	if p.AllVote {
+		return math.MaxInt32
+	}
+	return cmp.Or(p.TargetVoters, cluster.DefaultTargetVoters)
 }
 
 // ZoneRank returns the position of a zone among the preferred zones of the leader, 0

@@ -49,6 +49,38 @@ func PlanPromote(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
 	return Change{}, nil
 }
 
+// PlanLead returns the change that gives a vote to a standby, so that leadership can then be
+// transferred to it. The standby becomes an additional voter if the policy allows one more, and
+// otherwise takes the place of a follower. [Plan] doesn't lower the number of voters afterwards.
+// If the member can't get a vote now, PlanLead returns the reason and an empty change.
+//
+// This is the only way in which a single voter gets a second one and keeps its own vote. The
+// cluster then survives the failure of neither, but no other change lets the second member lead.
+func PlanLead(s State, p Policy, id cluster.NodeID) (Change, *event.Reason) {
+	v := newView(s, p)
+	m, r := v.findForChange(id)
+	switch {
+	case r != nil:
+		return Change{}, r
+	case m.Member.Role == cluster.Voter:
+		return refuse(m, diagnose.NotLearner(v.label(m)))
+	case v.promotionBlocker(m) != "":
+		return refuse(m, v.whyNotReady(m))
+	case v.blockedByPair(m, 0):
+		return refuse(m, v.whyLearner(m, Change{}))
+	}
+	c := Change{Promote: []cluster.NodeID{id}}
+	if len(v.voters) == 1 || len(v.voters) < Target(v.policy.TargetVoters, v.policy) && keepsQuorum(v.voters, 1) {
+		return c, nil
+	}
+	demoted := countZoneVotes(v.voters).pickDemoted(v.voters, v.Leader, 1)
+	if !keepsQuorum(without(v.voters, demoted), 1) {
+		return refuse(m, diagnose.WouldLoseQuorum(v.label(m), countActive(v.voters), len(v.voters), v.votersToStart()))
+	}
+	c.Demote = ids(demoted)
+	return c, nil
+}
+
 // NotJoined returns the reason for refusing to promote a member that an operator has
 // announced, but whose node has not joined yet.
 func NotJoined(id cluster.NodeID, a cluster.Announced) *event.Reason {

@@ -92,7 +92,7 @@ func TestPromoteIsSafe(t *testing.T) {
 		if m.Member.Wanted != was {
 			t.Fatalf("seed %d: what was seen was changed", seed)
 		}
-		m.Member.Wanted = 0
+		m.Member.Wanted = cluster.Voter
 		ready := newView(s, p)
 		switch bad := wrong(s, p, c, false); {
 		case why != nil:
@@ -150,5 +150,38 @@ func TestRemovalCostsAtMostOneVote(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// TestLeadIsSafe checks that a standby gets its vote only if it is ready and a quorum would survive
+// its failure, and that the planner then leaves the new leader its vote.
+func TestLeadIsSafe(t *testing.T) {
+	done := 0
+	for seed := range uint64(depth.Share(30000)) {
+		r := rand.New(rand.NewPCG(seed, 8))
+		s, p := anything(r)
+		m := &s.Members[r.IntN(len(s.Members))].Member
+		m.Wanted = cluster.Voter
+		c, why := PlanLead(s, p, m.ID)
+		if why != nil {
+			if !c.Empty() || why.WayOut == "" {
+				t.Fatalf("seed %d: refused and done: %+v %+v", seed, c, why)
+			}
+			continue
+		}
+		done++
+		before, after := newView(s, p), newView(apply(s, c), p)
+		_, ready := find(before.standbys, m.ID)
+		switch {
+		case !ready, !slices.Equal(c.Promote, []cluster.NodeID{m.ID}), slices.Contains(c.Demote, s.Leader),
+			len(after.voters) < len(before.voters), bothVote(after.State) > bothVote(s),
+			len(before.voters) > 1 && losesQuorum(after, c) != "":
+			t.Fatalf("seed %d: n%d is to lead: %s\n%s", seed, m.ID, c.words(), described(s, p))
+		case after.hasSurplus() && !before.hasSurplus():
+			t.Fatalf("seed %d: the planner would undo %s\n%s", seed, c.words(), described(s, p))
+		}
+	}
+	if done == 0 {
+		t.Fatal("no standby was promoted: the test tries too little")
 	}
 }

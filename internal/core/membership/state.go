@@ -58,7 +58,7 @@ type view struct {
 }
 
 func newView(s State, p Policy) view {
-	p.TargetVoters = cmp.Or(p.TargetVoters, cluster.DefaultTargetVoters)
+	p.TargetVoters = p.voterLimit()
 	p.StabilityTicks = cmp.Or(p.StabilityTicks, defaultStabilityTicks)
 	v := view{State: s, policy: p, memberCount: countMembers(s.Members)}
 	v.target = Target(v.memberCount, p)
@@ -96,12 +96,18 @@ func (v *view) promotionBlocker(m MemberState) string {
 		return event.CodeReceivingSnapshot
 	case !m.CaughtUp:
 		return event.CodeCatchingUp
-	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m):
+	case m.Stalled, m.ActiveTicks < v.policy.StabilityTicks && !v.fillsVacancy(m) && !v.votesAtOnce(m):
 		return event.CodeNotStable
 	case m.Member.Wanted == cluster.Learner:
 		return event.CodeAnnouncedLearner
 	}
 	return ""
+}
+
+// votesAtOnce reports whether the learner m need not prove stable. Where all members vote,
+// an operator who has added a voter or promoted a learner relies on its vote in the next step.
+func (v *view) votesAtOnce(m MemberState) bool {
+	return v.policy.AllVote && m.Member.Wanted == cluster.Voter
 }
 
 // keepsQuorum reports whether the given voters plus newVoters promoted learners would have

@@ -22,11 +22,12 @@ import (
 // otherwise; its ID is its number. Commands, with members as input:
 //
 //	plan [target=N] [floor=N] [expiry=N] [dead=N] [remove=N] [tick=DURATION]
-//	     [lead=(ZONE,…)] [joint] [pending] [paused] [removed=N]
+//	     [lead=(ZONE,…)] [joint] [pending] [paused] [removed=N] [all-vote]
 //	settle (as plan: applies plans until none comes)
 //	remove NUMBER [below-floor] (as plan)
 //	stand-down NUMBER (as plan)
 //	promote NUMBER (as plan)
+//	lead NUMBER (as plan)
 //	foresee [KEY=VALUE of cluster.Policy …]; the input's first line is what is
 //	supposed; a tick is a second
 func TestStories(t *testing.T) {
@@ -50,6 +51,8 @@ func TestStories(t *testing.T) {
 				answer(&b)(PlanStandDown(s, p, number(d)))
 			case "promote":
 				answer(&b)(PlanPromote(s, p, number(d)))
+			case "lead":
+				answer(&b)(PlanLead(s, p, number(d)))
 			default:
 				t.Fatalf("unknown command %s", d.Cmd)
 			}
@@ -98,6 +101,8 @@ func parse(t *testing.T, d *datadriven.TestData) (State, Policy) {
 			}
 		case "lead":
 			p.LeaderZones = a.Vals
+		case "all-vote":
+			p.AllVote = true
 		case "joint":
 			s.Joint = true
 		case "pending":

@@ -1,6 +1,9 @@
 package membership
 
 import (
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 )
@@ -18,6 +21,18 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
+// promoteLast promotes the one standby that an odd number of voters leaves, if all members
+// are to vote. A single voter gets no second one, because keepsQuorum forbids that.
+func (v *view) promoteLast() (Change, Why) {
+	if !v.policy.AllVote || len(v.standbys) == 0 || !keepsQuorum(v.voters, 1) {
+		return Change{}, nil
+	}
+	chosen := countZoneVotes(v.voters).pickPromoted(v.standbys, 1)
+	return Change{Promote: ids(chosen)}, aboutEach(chosen, func(m MemberState) event.Reason {
+		return diagnose.Promoting(v.label(m), len(v.voters), max(v.memberCount, len(v.voters)+1))
+	})
+}
+
 // promotionStep returns how many learners to promote at once, so that the number
 // of voters is odd afterwards.
 func (v *view) promotionStep() int { return 1 + len(v.voters)%2 }
@@ -32,11 +47,13 @@ func (v *view) maxVoters() int {
 // The target falls when a member is removed, but that doesn't make another voter surplus:
 // without it, writes would be stored on fewer disks than before. Only in a cluster that was
 // founded with an even number does a voter become a standby. Two voters always stay two.
+// A voter that an operator has asked for shows that the number is not the founders' any more.
 func (v *view) hasSurplus() bool {
-	if len(v.voters) <= max(2, v.target) {
+	if len(v.voters) <= max(2, v.target) || v.policy.AllVote {
 		return false
 	}
-	return len(v.Removed) == 0 || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
+	requested := slices.ContainsFunc(v.voters, func(m MemberState) bool { return m.Member.Wanted == cluster.Voter })
+	return len(v.Removed) == 0 && !requested || len(v.voters) > Target(v.policy.TargetVoters, v.policy)
 }
 
 // demoteSurplus demotes all surplus voters in one change.

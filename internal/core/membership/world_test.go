@@ -96,6 +96,7 @@ func anyPolicy(r *rand.Rand) Policy {
 	if r.IntN(3) == 0 {
 		p.LeaderZones = []string{"b", "a"}[:1+r.IntN(2)]
 	}
+	p.AllVote = p.TargetVoters == 0 && r.IntN(2) == 0
 	return p
 }
 
@@ -155,7 +156,7 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 		return "a list isn't sorted"
 	case len(after.voters) == 0:
 		return "no voter is left"
-	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0):
+	case len(after.voters)%2 == 0 && len(after.voters) != len(before.voters) && !(asked && len(c.Promote) == 0) && !p.AllVote:
 		return "an even number of voters"
 	case fewerCopies(before, after, c):
 		return "writes are stored on fewer disks, and nobody asked for that"
@@ -176,7 +177,7 @@ func wrong(s State, p Policy, c Change, asked bool) string {
 	for _, m := range s.Members {
 		if slices.Contains(c.Promote, m.Member.ID) &&
 			(m.Member.Role == cluster.Voter || !m.Active || !m.CaughtUp || m.Snapshotting || m.Stopping ||
-				m.ActiveTicks < p.StabilityTicks && !vacancy(before, m)) {
+				m.ActiveTicks < p.StabilityTicks && !vacancy(before, m) && !before.votesAtOnce(m)) {
 			return "one that isn't ready is promoted"
 		}
 		if slices.Contains(c.Promote, m.Member.ID) && m.Member.Wanted == cluster.Learner {

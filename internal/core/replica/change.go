@@ -108,7 +108,7 @@ func (r *Replica) finishChange(index uint64) {
 // complete expands the requested change c into the steps to propose. The reply is
 // non-nil if there is nothing to propose, because c is refused, decided or must be repeated.
 // If c removes a voter, complete instead returns the demotion that must come first, under
-// a new request ID.
+// a new request ID. If c transfers leadership to a standby, it returns the promotion likewise.
 func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 	if o, ok := r.membership.Outcome(c.Request); ok {
 		reply := outcomeReply(o)
@@ -137,6 +137,13 @@ func (r *Replica) complete(c wire.Change) (wire.Change, *wire.ChangeReply) {
 			}
 		case wire.OpVote:
 			c.Steps, refused = r.promotionSteps(s.Member.ID)
+		case wire.OpTransfer:
+			if !r.IsStandby(s.Member.ID) {
+				return c, new(r.TransferReply(s.Member.ID))
+			}
+			var plan membership.Change
+			plan, refused = membership.PlanLead(r.plannerState(), r.policy(), s.Member.ID)
+			c = r.ownChange(plan, c.Why)
 		case wire.OpStandDown:
 			var plan membership.Change
 			plan, refused = membership.PlanStandDown(r.plannerState(), r.policy(), s.Member.ID)

@@ -150,6 +150,7 @@ func (r *Replica) Tick() {
 	r.watchPeers()
 	r.watchWorkers()
 	r.watchLeader()
+	r.repeatTransfer()
 	if r.tick%uint64(r.cfg.HeartbeatTicks*2) == 0 {
 		r.plan()
 		r.updateOwnEntry()

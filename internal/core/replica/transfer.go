@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -34,6 +35,34 @@ func (r *Replica) Transfer(to cluster.NodeID) *event.Reason {
 	}
 	r.transferTo(best.ID)
 	return nil
+}
+
+// TransferReply calls [Replica.Transfer], and returns its result as the response to a request.
+func (r *Replica) TransferReply(to cluster.NodeID) wire.ChangeReply {
+	if why := r.Transfer(to); why != nil {
+		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
+	}
+	return wire.ChangeReply{Status: wire.ChangeApplied}
+}
+
+// IsStandby reports whether the member is a learner although an operator has added it as a voter
+// or promoted it. Leadership can be transferred to it by [Replica.Change], which promotes it first.
+func (r *Replica) IsStandby(id cluster.NodeID) bool {
+	m, _ := r.membership.Member(id)
+	return m.Role == cluster.Learner && !m.Awaits()
+}
+
+// repeatTransfer tells the target of a transfer again to start its election. Raft tells it only
+// once, and a member that has not applied its own promotion yet ignores that. The leader would
+// then refuse writes for an election timeout, and give up.
+func (r *Replica) repeatTransfer() {
+	if r.termStart == 0 || !r.transferring() {
+		return
+	}
+	s := r.raft.BasicStatus()
+	if r.progress()[cluster.NodeID(s.LeadTransferee)].Match == r.last {
+		r.sends.raft(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(s.ID), To: new(s.LeadTransferee), Term: new(s.GetTerm())})
+	}
 }
 
 func (r *Replica) transferTo(to cluster.NodeID) {

@@ -21,7 +21,7 @@ func (m *Member) Change(c wire.Change, reply func(wire.ChangeReply)) {
 	case m.failed || !m.InCluster():
 		reply(wire.ChangeReply{Status: wire.ChangePending, Code: "not_a_member", Reason: "this node is in no cluster yet"})
 	case leader == m.cfg.Self.NodeID && len(c.Steps) == 1 && c.Steps[0].Op == wire.OpTransfer:
-		reply(m.TransferLeadership(c.Steps[0].Member.ID))
+		m.transfer(c, reply)
 	case leader == m.cfg.Self.NodeID && len(c.Steps) == 1 && c.Steps[0].Op == wire.OpRemove:
 		m.probeBeforeRemoval(c.Steps[0].Member.ID, func() { m.change(c, reply) })
 	case leader == m.cfg.Self.NodeID && standsDown(c) != 0:
@@ -132,10 +132,20 @@ func (m *Member) StandDown() []wire.Step { return m.rep.StandDown() }
 // TransferLeadership begins a transfer of leadership to the voter with the given ID or, if
 // the ID is 0, to the voter with the longest log. [Member.InCluster] must be true.
 func (m *Member) TransferLeadership(to cluster.NodeID) wire.ChangeReply {
-	if why := m.rep.Transfer(to); why != nil {
-		return wire.ChangeReply{Status: wire.ChangeRefused, Code: why.Code, Reason: why.Text + "; " + why.WayOut}
+	return m.rep.TransferReply(to)
+}
+
+// transfer handles a request to transfer leadership. A standby has to be promoted first. That
+// must not rely on a member that has just failed, so transfer checks which members respond.
+func (m *Member) transfer(c wire.Change, reply func(wire.ChangeReply)) {
+	to := c.Steps[0].Member.ID
+	if !m.rep.IsStandby(to) {
+		reply(m.TransferLeadership(to))
+		return
 	}
-	return wire.ChangeReply{Status: wire.ChangeApplied}
+	m.probeMembers(func(o cluster.MemberStatus) bool {
+		return o.Active && (o.ID == to || o.Role == cluster.Voter)
+	}, func(bool) { m.change(c, reply) })
 }
 
 // updateOwnEntry asks for a change of this member's own entry in the membership. If no

@@ -44,7 +44,7 @@ func (s *Server) toGRPC(err error) error {
 		if r, ok := errors.AsType[*muster.RefusedError](err); ok && refusals[r.Code] != nil {
 			return refusals[r.Code]
 		}
-		return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
+		return refusedInWords(err)
 	case is(muster.ErrStopped), is(kv.ErrClosed), is(budget.ErrClosed), kv.IsDamage(err):
 		return rpctypes.ErrGRPCStopped
 	case is(budget.ErrTooLarge):
@@ -66,6 +66,11 @@ func (s *Server) toGRPC(err error) error {
 		return rpctypes.ErrGRPCTimeout
 	}
 	return st.Err()
+}
+
+// refusedInWords returns a refusal with muster's own message.
+func refusedInWords(err error) error {
+	return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
 }
 
 // notMember returns the error of a node that is in no cluster yet. The message says what

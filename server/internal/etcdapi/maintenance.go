@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/coreos/go-semver/semver"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/kv"
 )
@@ -102,19 +104,24 @@ func (s *maintenanceService) HashKV(ctx context.Context, r *pb.HashKVRequest) (*
 }
 
 // MoveLeader implements etcd's Maintenance.MoveLeader. As in etcd, only the leader
-// accepts it, and the response has no header.
+// accepts it, and the response has no header. The target may be any member that clients see as
+// a voter: a standby gets a vote first.
 func (s *maintenanceService) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	st := s.cfg.Node.Status()
 	if st.Leader == 0 || st.Leader != st.Self.ID {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
 	m, ok := st.Known(cluster.NodeID(r.TargetID))
-	if !ok || m.Role != cluster.Voter {
+	if !ok || m.Awaits() {
 		return nil, rpctypes.ErrGRPCBadLeaderTransferee
 	}
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
-	if err := s.cfg.Node.Transfer(ctx, m.ID); err != nil {
+	err := s.retryRefused(ctx, func() error { return s.cfg.Node.Transfer(ctx, m.ID) }, learnerNotReady)
+	if errors.Is(err, muster.ErrRefused) {
+		return nil, refusedInWords(err) // etcd's errors for refusals are about other requests
+	}
+	if err != nil {
 		return nil, s.toGRPC(err)
 	}
 	return &pb.MoveLeaderResponse{}, nil

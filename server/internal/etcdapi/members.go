@@ -3,15 +3,20 @@ package etcdapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // clusterService implements etcd's Cluster service. In etcd, a member keeps the ID
@@ -63,7 +68,8 @@ func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveReq
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
 	removed := s.knownAs(r.ID)
-	if err := s.cfg.Node.RemoveBelowFloor(ctx, cluster.NodeID(r.ID)); err != nil {
+	remove := func() error { return s.cfg.Node.RemoveBelowFloor(ctx, cluster.NodeID(r.ID)) }
+	if err := s.retryRefused(ctx, remove, s.standbyNotReady); err != nil {
 		return nil, s.toGRPC(err)
 	}
 	// This member may not have applied the change yet.
@@ -82,6 +88,11 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 		}
 		return nil, err
 	}
+	if m, running := s.cfg.Node.Status().Known(cluster.NodeID(r.ID)); running {
+		// A member has one address. Of several, it keeps the one that it has.
+		i := max(0, slices.IndexFunc(urls, func(u string) bool { return strings.HasSuffix(u, "://"+m.PeerAddr) }))
+		urls = urls[i : i+1]
+	}
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
 	if err := s.cfg.Node.Readdress(ctx, cluster.NodeID(r.ID), urls); err != nil {
@@ -97,7 +108,8 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
 	ctx, cancel := s.withClientDeadline(ctx)
 	defer cancel()
-	if err := s.cfg.Node.Promote(ctx, cluster.NodeID(r.ID)); err != nil {
+	promote := func() error { return s.cfg.Node.Promote(ctx, cluster.NodeID(r.ID)) }
+	if err := s.retryRefused(ctx, promote, learnerNotReady); err != nil {
 		return nil, s.toGRPC(err)
 	}
 	all, promoted := s.members(), s.knownAs(r.ID)
@@ -107,6 +119,42 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 		}
 	}
 	return &pb.MemberPromoteResponse{Header: s.headerWithoutRevision(), Members: all}, nil
+}
+
+// retryRefused calls change until it is not refused with a code that is temporary, for at most two
+// election timeouts. A leader needs about that long to see that a new member is ready to vote.
+// etcd doesn't, so scripts make the next change as soon as the new member serves.
+func (s *Server) retryRefused(ctx context.Context, change func() error, temporary func(code string) bool) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
+	defer cancel()
+	for {
+		err := change()
+		refused, ok := errors.AsType[*muster.RefusedError](err)
+		if !ok || !temporary(refused.Code) || !pauseBeforeRetry(ctx, s.cfg.ElectionTimeout/10) {
+			return err
+		}
+	}
+}
+
+// pauseBeforeRetry waits for the given time, and reports whether ctx leaves as much again for
+// another attempt. An attempt that ran out of time would turn a refusal into an unknown outcome.
+func pauseBeforeRetry(ctx context.Context, pause time.Duration) bool {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline) > 2*pause && wait.Sleep(ctx, pause) == nil
+}
+
+// learnerNotReady reports whether the code of a refusal means that a learner has joined, but is not
+// ready to vote yet.
+func learnerNotReady(code string) bool {
+	return code == event.CodeNotActive || code == event.CodeCatchingUp || code == event.CodeNotStable
+}
+
+// standbyNotReady reports whether a removal was refused for lack of a voter, while there is a standby
+// that may soon be ready to vote.
+func (s *Server) standbyNotReady(code string) bool {
+	return code == event.CodeLastVoter && slices.ContainsFunc(s.cfg.Node.Status().Members, func(m cluster.MemberStatus) bool {
+		return m.Role == cluster.Learner && !m.Awaits()
+	})
 }
 
 // headerWithoutRevision returns a header like those of etcd's Cluster service.
