@@ -89,7 +89,8 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(ctx, req)
 	}
-	if !s.hasLeader() && requiresLeader(ctx) {
+	s.holdUntilMember(ctx, info.FullMethod, req)
+	if !s.hasLeader() && requiresLeader(ctx) && !s.awaitFirstLeader(ctx, info.FullMethod) {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
 	if err := s.admit(ctx, info.FullMethod, req); err != nil {

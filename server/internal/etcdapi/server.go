@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 	"google.golang.org/grpc"
 
@@ -146,6 +147,7 @@ type Server struct {
 	caughtUp    atomic.Bool
 	authEnabled chan struct{} // closed by EnableAuth
 	passwords   *budget.Slots
+	held        *semaphore.Weighted // the memory of requests that wait in holdUntilMember
 	ledStreams  ledStreams
 	ledRenewals ledStreams                    // the keep-alive streams; see knowsLeader
 	lastEvents  atomic.Pointer[encodedEvents] // sent last on any watch stream
@@ -179,7 +181,7 @@ func New(cfg Config) *Server {
 		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
 		passwords: newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
-		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond),
+		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond), held: semaphore.NewWeighted(maxHeldBytes),
 	}
 }
 
@@ -194,7 +196,7 @@ func (s *Server) Options() []grpc.ServerOption {
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.ChainUnaryInterceptor(s.admitUnary),
-		grpc.ChainStreamInterceptor(s.requireLeaderStream, s.admitStream),
+		grpc.ChainStreamInterceptor(s.holdStream, s.requireLeaderStream, s.admitStream),
 	}
 }
 

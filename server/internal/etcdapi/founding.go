@@ -1,0 +1,109 @@
+package etcdapi
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/event"
+)
+
+const (
+	// maxHeldBytes limits the memory of the requests that wait for the founding of the cluster.
+	maxHeldBytes = 64 << 20
+	// heldOverhead is the memory that a waiting request is assumed to need besides its message.
+	heldOverhead = 16 << 10
+	// foundingPoll is the interval at which a waiting request checks whether this node is a member.
+	foundingPoll = 25 * time.Millisecond
+	// maxResponseTime is the most time that is kept for the response before the client's deadline.
+	maxResponseTime = 250 * time.Millisecond
+)
+
+// holdUntilMember delays a request while this node is in no cluster. etcd serves its port only when
+// it is ready, so clients that start together with their cluster expect to wait, and don't repeat
+// writes. req is nil for streams.
+//
+// The wait ends shortly before the client's deadline. The request then continues as usual, and gets
+// an error that says what the node waits for.
+func (s *Server) holdUntilMember(ctx context.Context, method string, req any) {
+	if s.isMember() || s.cfg.Ready == nil || strings.HasPrefix(method, "/grpc.") { // health checks and reflection
+		return
+	}
+	size := int64(heldOverhead)
+	if m, ok := req.(proto.Message); ok {
+		size += int64(proto.Size(m))
+	}
+	if !s.held.TryAcquire(size) {
+		return
+	}
+	defer s.held.Release(size)
+	ctx, cancel := s.withHoldDeadline(ctx, method)
+	defer cancel()
+	tick := time.NewTicker(foundingPoll)
+	defer tick.Stop()
+	patience := 2 * s.cfg.ElectionTimeout
+	for began := time.Now(); !s.isMember(); {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		case <-s.ending:
+			return
+		}
+		if time.Since(began) > patience && slices.ContainsFunc(s.cfg.Node.Why(), clusterExists) {
+			return // joining takes long, and the client may know a member that can serve it
+		}
+	}
+	ctx, cancel = context.WithTimeout(ctx, patience)
+	defer cancel()
+	_ = s.cfg.Ready(ctx) // for requests that don't wait for the first leader by themselves
+}
+
+// holdStream applies holdUntilMember to a stream.
+func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	if !s.cfg.Exempt(info.FullMethod) {
+		s.holdUntilMember(stream.Context(), info.FullMethod, nil)
+	}
+	return next(srv, stream)
+}
+
+// awaitFirstLeader waits for a leader if this member has just started and has had none yet, and reports
+// whether there is one.
+func (s *Server) awaitFirstLeader(ctx context.Context, method string) bool {
+	if s.caughtUp.Load() || !s.isMember() {
+		return false
+	}
+	ctx, cancel := s.withHoldDeadline(ctx, method)
+	defer cancel()
+	return s.waitUntilReady(ctx) == nil && s.hasLeader()
+}
+
+func (s *Server) isMember() bool { return !s.cfg.Node.Glance().ClusterID.IsZero() }
+
+// withHoldDeadline returns a context that ends when a held request must continue, so that its response
+// arrives in time. Status is not held for ever, because its response says what the node waits for.
+func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.Context, context.CancelFunc) {
+	deadline, ok := ctx.Deadline()
+	switch {
+	case ok:
+		return context.WithDeadline(ctx, deadline.Add(-min(time.Until(deadline)/4, maxResponseTime)))
+	case method == pb.Maintenance_Status_FullMethodName:
+		return s.withRequestTimeout(ctx)
+	}
+	return context.WithCancel(ctx)
+}
+
+// clusterExists reports whether a reason of a node that is no member shows that its cluster has been founded.
+func clusterExists(r event.Reason) bool {
+	switch r.Code {
+	case event.CodeJoinPending, event.CodeJoinRefused, event.CodeNotApproved, event.CodeRateLimited, event.CodeRolledBack,
+		event.CodeConflictTwoClusters, event.CodeDamageNeedsQuorum, event.CodeDamageNeedsSnapshot:
+		return true
+	}
+	return false
+}
