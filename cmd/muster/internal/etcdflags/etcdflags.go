@@ -92,6 +92,7 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	}
 	file := set.String("config-file", env["ETCD_CONFIG_FILE"], "")
 	version := set.Bool("version", false, "")
+	joinOnly := set.Bool("join-only", false, "") // muster's own flag, which much of its advice names
 	err := set.Parse(args)
 	switch {
 	case err != nil:
@@ -113,6 +114,10 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 			t.Notes = slices.Insert(t.Notes, 0, "--config-file replaces all flags and environment variables of etcd; ignored: --"+
 				strings.Join(slices.Sorted(maps.Keys(replaced)), " --"))
 		}
+	}
+	if *joinOnly {
+		t.given["initial-cluster-state"] = "existing"
+		t.set("join-only", "true")
 	}
 	if len(t.errs) == 0 {
 		t.translate()
