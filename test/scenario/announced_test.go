@@ -2,6 +2,7 @@ package scenario_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -78,4 +79,43 @@ func TestAnnouncedMember(t *testing.T) {
 			t.Errorf("it ended with %v", err)
 		}
 	})
+}
+
+// TestTransferToStandby checks that a member that was added as a voter can lead although the policy
+// had no vote for it, that the policy leaves it at that, and that the old leader can then be removed.
+func TestTransferToStandby(t *testing.T) {
+	for _, size := range []int{1, 3, 5} {
+		t.Run(fmt.Sprint(size, " voters"), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				ctx := t.Context()
+				c := mustertest.New(t, mustertest.Options{Founders: size})
+				c.Start()
+				c.Ready(ctx)
+				old := c.Leader(ctx)
+				if _, err := old.Announce(ctx, []string{"http://" + mustertest.Addr("new")}, false); err != nil {
+					t.Fatal(err)
+				}
+				added := c.Join(ctx, "new")
+				time.Sleep(time.Minute)
+				if n := len(voters(old)); n != size {
+					t.Fatalf("%d members vote before the transfer", n)
+				}
+				began := time.Now()
+				if err := old.Transfer(ctx, id(added)); err != nil || time.Since(began) >= time.Second {
+					t.Fatalf("the transfer returned %v after %v", err, time.Since(began))
+				}
+				time.Sleep(time.Minute)
+				if s := added.Status(); s.Leader != id(added) || len(voters(added)) != min(size+1, 5) {
+					t.Fatalf("%s leads, and the voters are %v", s.Leader, voters(added))
+				}
+				if err := added.Remove(ctx, id(old)); err != nil {
+					t.Fatal(err)
+				}
+				propose(t, added, "a")
+				if n := len(voters(added)); n != size {
+					t.Errorf("%d members vote after the removal", n)
+				}
+			})
+		})
+	}
 }

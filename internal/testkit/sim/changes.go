@@ -65,8 +65,8 @@ func (t *checker) checkChange(p *process, c wire.Change, at uint64, before, afte
 	if now < old {
 		w.checkFewerVoters(c, at, before, now)
 	}
-	// Only a removal may make an odd number of voters even.
-	if removal := c.Why == whyAsked || c.Why == whyBelowFloor; now%2 == 0 && old%2 == 1 && !removal {
+	// Only a removal or a transfer to a standby may make an odd number of voters even.
+	if asked := c.Why == whyAsked || c.Why == whyBelowFloor; now%2 == 0 && old%2 == 1 && !asked {
 		w.fail("the change at index %d makes %d voters of %d: an even number", at, now, old)
 	}
 	if floor := w.floorOf(before); now < old && now < floor && (own || c.Why == whyAsked) {

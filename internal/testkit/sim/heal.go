@@ -243,11 +243,12 @@ func (w *World) unfinished(l *process) string {
 }
 
 // checkVoterCount returns "" if m has as many voters as the policy requires, and otherwise
-// describes the mismatch. Two voters always stay two, and a removal may leave any number up
-// to target-voters.
+// describes the mismatch. Two voters always stay two, and a removal or a transfer to a standby
+// may leave any number up to target-voters.
 func (w *World) checkVoterCount(m *cluster.Membership) string {
 	voters, want, floor := len(m.Voters()), w.targetOf(m), w.floorOf(m)
-	kept := voters == 2 || len(m.Removed) > 0 && voters <= m.Policy.Or(w.plan.policy).TargetVoters
+	requested := slices.ContainsFunc(m.Members, func(x cluster.Member) bool { return x.Role == cluster.Voter && x.Wanted == cluster.Voter })
+	kept := voters == 2 || (len(m.Removed) > 0 || requested) && voters <= m.Policy.Or(w.plan.policy).TargetVoters
 	if voters < want || voters > max(want, floor+1-floor%2) && !kept {
 		return fmt.Sprintf("%d members vote, and %d should, with a floor of %d", voters, want, floor)
 	}
