@@ -34,13 +34,17 @@ type Inspection struct {
 	Joint   bool                `json:"joint"` // the log ends in a joint configuration
 
 	// Outdated describes the evidence that a ForceNew on another member has excluded this
-	// member from the cluster. It is empty if there is no such evidence.
+	// member from the cluster, or that its disk was put back to an older state. It is empty if
+	// there is no such evidence.
 	Outdated string `json:"outdated,omitempty"`
 	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
 func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
+
+// NeedsOutdated reports whether [ForceNewOptions.Outdated] overrides the reason in Unfit.
+func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
 // Compare returns a positive number if r is the better member to re-form the cluster
 // around, because its log is more up to date (Raft thesis, section 3.6.1).
@@ -75,7 +79,8 @@ type ForceNewOptions struct {
 	Cluster string
 	// Outdated lets ForceNew accept the directory of a member that an earlier ForceNew
 	// excluded (see ErrOldGeneration). Use it if the earlier call kept the wrong member. That
-	// member is then excluded in turn.
+	// member is then excluded in turn. It also accepts a disk that was put back to an older
+	// state (see ErrRolledBack), for the case that no other member has more data.
 	Outdated bool
 }
 

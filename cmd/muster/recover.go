@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -20,11 +21,13 @@ func (a *app) recoverCommand() *cobra.Command {
 		Short: "Re-form a cluster that lost the majority of its voters for good",
 		Long: `Re-form a cluster that lost the majority of its voters for good, from one surviving
 member. If the majority still runs, use ` + "`muster remove`" + ` to remove lost members instead.
+The same steps apply if members refuse each other because their data directories
+were put back from copies that were taken at different times.
 
   1. Stop all survivors, and run on each one:
        muster recover inspect --data-dir DIR
-  2. Choose the survivor with the highest last term or, if several have it, the
-     highest last index. Run on it:
+  2. Choose the survivor with the highest generation, then last term, then last
+     index. Run the command that inspect has printed for it:
        muster recover force-new --data-dir DIR --cluster NAME
   3. Start this member. Start all others with empty data directories: they join.`,
 	}
@@ -84,13 +87,16 @@ failure, run it again or start the member: both complete the change.`,
 			return a.proposeForceNew(dir)
 		}
 		r, err := muster.ForceNew(dir, opt)
+		if err != nil && r.NeedsOutdated() {
+			return exit.WithHint(err, "To use this member all the same, add --outdated.")
+		}
 		if err != nil {
 			return err
 		}
 		return out.print(r, func(w io.Writer) { printReformation(w, &r) })
 	})
 	cmd.Flags().BoolVar(&opt.Outdated, "outdated", false,
-		"use this member although the cluster was re-formed from another one; that one is given up")
+		"use this member although its disk was put back, or the cluster was re-formed from another one; that one is given up")
 	cmd.Flags().StringVar(&opt.Cluster, "cluster", "", "name of the cluster, to confirm the change and the directory")
 	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the change without the name of the cluster")
 	return cmd
@@ -103,13 +109,22 @@ func (a *app) proposeForceNew(dir string) error {
 		return err
 	}
 	printInspection(a.err, &r)
-	if r.Unfit != "" {
+	if r.Unfit != "" && !r.NeedsOutdated() {
 		return &exit.Error{Code: exit.Data, Err: fmt.Errorf("the cluster can't be re-formed from this member: %s", r.Unfit)}
 	}
 	return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
-			"with the other survivors first. To confirm, add --cluster %s",
-			event.Count(len(r.Members)-1, "other member"), r.LastIndex, r.Cluster))
+			"with the other survivors first. To confirm, add %s",
+			event.Count(len(r.Members)-1, "other member"), r.LastIndex, forceNewFlags(&r)))
+}
+
+// forceNewFlags returns the flags with which force-new accepts the inspected member.
+func forceNewFlags(r *muster.Inspection) string {
+	flags := "--cluster " + diagnose.ShellWord(r.Cluster)
+	if r.NeedsOutdated() {
+		flags += " --outdated"
+	}
+	return flags
 }
 
 func printInspection(w io.Writer, r *muster.Inspection) {
@@ -137,7 +152,10 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		}
 		table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
-	if r.Unfit != "" {
+	switch {
+	case r.NeedsOutdated():
+		printf(w, "\nThis member is outdated: %s.\n", r.Unfit)
+	case r.Unfit != "":
 		printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
 		return
 	}
@@ -147,6 +165,7 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 	if r.Role() == cluster.Learner {
 		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")
 	}
+	printf(w, "If no other member has more, run: muster recover force-new --data-dir %s %s\n", diagnose.ShellWord(r.Dir), forceNewFlags(r))
 }
 
 func printReformation(w io.Writer, r *muster.Reformation) {
@@ -167,6 +186,7 @@ Next:
   2. Move the data directories of the other members away, if you may need them.
   3. Start the other members with empty data directories, and with --join-only and
      --seeds with the peer address of %[1]s. They join, and vote when they are up to date.
+     With --etcd-flags, list %[1]s in --initial-cluster instead of --seeds.
 `, r.Name)
 }
 

@@ -82,7 +82,9 @@ func lostVoters(s *State) (names []string) {
 			continue
 		}
 		replaced := slices.ContainsFunc(s.Membership.Members, func(o cluster.Member) bool { return o.Replaces == m.ID })
-		if replaced || slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == m.ID && lostData(s, p) }) {
+		// A node that was refused for its old disk ends, so only the refusal remains of it.
+		outdated := slices.ContainsFunc(s.Refusals, func(r Refusal) bool { return r.ID == m.ID && r.Code == wire.RefusedRolledBack })
+		if replaced || outdated || slices.ContainsFunc(s.Peers, func(p Peer) bool { return p.Peer == m.ID && lostData(s, p) }) {
 			names = append(names, m.Name)
 		}
 	}

@@ -46,8 +46,9 @@ var fixes = map[wire.RefusalCode]string{
 	wire.RefusedToken:         "start all nodes of the cluster with the same token (--join-token-file)",
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,
-	wire.RefusedRolledBack: "if it is a copy, stop it; otherwise start {name} with " + emptyAndJoin +
-		": it takes the place of the old member",
+	wire.RefusedRolledBack: "if the original still runs, stop the copy; if the other members have a leader, start {name} with " +
+		emptyAndJoin + ": it takes the place of the old member; if they lack a quorum, as after all members were put back " +
+		"from copies, keep all data directories and follow the steps in `muster help recover`",
 	wire.RefusedRemoved: "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
 	wire.RefusedProtocol: "run releases on both that have a protocol version in common; to upgrade from an old release, " +
 		"install the releases between them one after the other",

@@ -17,7 +17,7 @@ var (
 			"lost for good that fewer than {quorum} are left: "+reform)
 	NoQuorumReachableLost = reason[func(leaderless time.Duration, term uint64, reached, voters, quorum int,
 		missing string, lost []string, clusterName string) Reason](event.CodeNoQuorumReachable, "",
-		"the data directories of {lost} seem to be lost. If they still exist, start the members with them. "+
+		"the data directories of {lost} seem to be lost or outdated. If their latest ones still exist, start the members with them. "+
 			"Otherwise the cluster can't get a quorum again, and must be re-formed: "+reform)
 	NoQuorumReachableNetwork = advice[func(member string) Advice](
 		"enough voters are running: repair the network between them and {member}")

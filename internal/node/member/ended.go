@@ -45,6 +45,12 @@ func ErrorText(stored string) string {
 	return strings.ReplaceAll(stored, "--join-only", "Config.JoinOnly")
 }
 
+// RolledBackCause returns State.RolledBack without the advice at its end.
+func RolledBackCause(stored string) string {
+	cause, _, _ := strings.Cut(stored, "; ")
+	return cause
+}
+
 // Refused handles another member's refusal of a connection from this node. Some
 // refusals, such as for a removed member, stop this node permanently, even if it has
 // not finished joining.

@@ -87,7 +87,8 @@ func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStor
 	}
 	next := r.State
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
-	next.Outdated, next.Newer, next.Restored = "", 0, nil
+	// The new generation excludes every member that could know what a rolled-back disk has forgotten.
+	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: r.Term + 1, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	if err := docs.SaveState(next); err != nil {
 		return err

@@ -28,7 +28,7 @@ type Options struct {
 	Cluster string
 	// Outdated allows ForceNew on a member that an earlier ForceNew has excluded from the
 	// cluster. The cluster created by the earlier call is then abandoned, with all its later
-	// writes.
+	// writes. It also allows a member whose disk was put back to an older state.
 	Outdated bool
 }
 
@@ -174,14 +174,20 @@ func (p *stopped) report() Report {
 		Term:  h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.Image,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint,
 	}
-	r.Outdated = h.State.Outdated
+	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
 	r.Unfit = p.unfit(&r)
 	return r
 }
 
-// outdated is the message with which ForceNew refuses a member that an earlier ForceNew
-// has excluded. Options.Outdated overrides this refusal.
-const outdated = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
+// These are the messages with which ForceNew refuses a member that an earlier ForceNew has
+// excluded, and a member whose disk was put back. Options.Outdated overrides both refusals.
+const (
+	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
+	rolledBack = "its disk is not trusted, because it was put back to an older state: take another member's, unless none has more data"
+)
+
+// NeedsOutdated reports whether ForceNew accepts the member only with Options.Outdated.
+func (r *Report) NeedsOutdated() bool { return r.Unfit == outdated || r.Unfit == rolledBack }
 
 // unfit returns why the cluster can't be re-formed around the member, or "".
 func (p *stopped) unfit(r *Report) string {
@@ -191,27 +197,27 @@ func (p *stopped) unfit(r *Report) string {
 		return fmt.Sprintf("it was removed from the cluster at index %d: take another member's", h.State.Tombstone)
 	case h.State.Stage != wire.InCluster:
 		return "it was never a member of a cluster, so there is nothing to keep: start it anew"
-	case h.State.RolledBack != "":
-		return "its disk is not trusted: " + h.State.RolledBack
 	case h.Image == 0:
 		return "it holds no snapshot and no log, so it knows nothing of what the cluster held: take another member's"
 	case h.Replayed.Removed != nil || r.Role() == 0:
 		return "its log holds its own removal: take another member's"
 	case h.State.Outdated != "":
 		return outdated
+	case h.State.RolledBack != "":
+		return rolledBack
 	}
 	return ""
 }
 
 func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	r := p.report()
-	if opt.Outdated && r.Unfit == outdated {
+	if opt.Outdated && r.NeedsOutdated() {
 		r.Unfit = ""
 	}
 	name := opt.Cluster
 	switch {
 	case r.Unfit != "":
-		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, member.ErrorText(r.Unfit))
+		return Outcome{Report: r}, fmt.Errorf("%w: %s", ErrUnfit, r.Unfit)
 	case name != "" && name != r.Cluster:
 		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
