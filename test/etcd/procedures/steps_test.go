@@ -228,3 +228,38 @@ func (c *cluster) expectCluster(all ...*member) {
 		})
 	}
 }
+
+// moveLeader runs `etcdctl move-leader` once on the leader m, and checks the result.
+func (m *member) moveLeader(to *member) {
+	m.c.Helper()
+	m.ctl("move-leader", m.idOf(to))
+	if leader := m.c.leader(m, to); leader != to {
+		m.c.Fatalf("%s leads, want %s", leader.Name, to.Name)
+	}
+}
+
+// removeSelf removes m through its own endpoint, and waits until it ends. etcd may stop before it responds.
+func (m *member) removeSelf() {
+	m.c.Helper()
+	id := m.idOf(m)
+	m.c.await(m.Name+" removes itself", func() error {
+		_, err := m.tryCtl("member", "remove", id)
+		switch {
+		case err == nil, !m.c.isMuster() && strings.Contains(err.Error(), "server stopped"):
+			return nil
+		case m.c.isMuster():
+			m.c.Fatal(err)
+		}
+		time.Sleep(250 * time.Millisecond) // each attempt starts a process
+		return err
+	})
+	m.awaitExit()
+}
+
+// refuses checks that an etcdctl command fails with the given words.
+func (m *member) refuses(words string, args ...string) {
+	m.c.Helper()
+	if out, err := m.tryCtl(args...); err == nil || !strings.Contains(err.Error(), words) {
+		m.c.Fatalf("etcdctl %s: got %q and %v, want an error with %q", strings.Join(args, " "), out, err, words)
+	}
+}

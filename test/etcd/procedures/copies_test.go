@@ -1,0 +1,170 @@
+package procedures
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// TestColdCopies puts all members back from copies of their data directories.
+func TestColdCopies(t *testing.T) {
+	const unsafe = "etcd does not notice that members have forgotten their votes and writes"
+	run(t, []procedure{
+		{name: "taken while all were stopped", members: 3, steps: copiesOfOneMoment},
+		{name: "taken one after another", members: 3, steps: copiesInTurn, musterOnly: unsafe},
+		{name: "the newest data is on a refused member", members: 3, steps: newestIsRefused, musterOnly: unsafe},
+	})
+}
+
+func (m *member) copyDir() {
+	m.c.Helper()
+	m.c.check(os.CopyFS(m.Dir+".copy", os.DirFS(m.Dir)))
+}
+
+func (m *member) putBack() {
+	m.c.Helper()
+	m.wipe()
+	m.c.check(os.Rename(m.Dir+".copy", m.Dir))
+}
+
+// putAllBack writes a key that no copy has, stops all members, and puts their copies back.
+func putAllBack(c *cluster) {
+	c.Helper()
+	c.members[0].put("key", "after the copies")
+	for _, m := range c.members {
+		m.Kill()
+		m.putBack()
+	}
+}
+
+func copiesOfOneMoment(c *cluster) {
+	c.members[0].put("key", "copied")
+	for _, m := range c.members {
+		m.stop()
+	}
+	for _, m := range c.members {
+		m.copyDir()
+	}
+	c.startAll(c.members...)
+	putAllBack(c)
+	c.startAll(c.members...)
+	c.members[0].expect("key", "copied")
+	c.expectCluster(c.members...)
+}
+
+// copyInTurn stops, copies and starts each of the given members, after a write through it.
+func copyInTurn(members ...*member) {
+	for _, m := range members {
+		m.put("key", "before the copy of "+m.Name)
+		m.stop()
+		m.copyDir()
+		m.c.startAll(m)
+		m.c.expectCluster(m.c.members...)
+	}
+}
+
+// copiesInTurn makes the last copy know later runs of the other two members, which it then refuses.
+func copiesInTurn(c *cluster) {
+	copyInTurn(c.members...)
+	putAllBack(c)
+	startRefused(c, c.members[2], c.members[:2]...)
+	c.await("the last member advises to re-form the cluster", func() error {
+		out, err := c.tool("muster", "why", "--endpoint="+c.members[2].Client)
+		if out = strings.Join(strings.Fields(fmt.Sprint(out, err)), " "); !strings.Contains(out, "seem to be lost or outdated") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	followRecovery(c, "before the copy of m3")
+}
+
+// newestIsRefused lets the member that is copied last miss a write, which only a refused copy has.
+func newestIsRefused(c *cluster) {
+	m1, m2, m3 := c.members[0], c.members[1], c.members[2]
+	copyInTurn(m1)
+	m3.stop()
+	m2.put("key", "newest")
+	m2.stop()
+	m2.copyDir()
+	// m3 meets the next run of m2. Without an election, it gets no entries.
+	m1.stop()
+	m2.start("--election-timeout=50000")
+	m3.start("--election-timeout=50000")
+	c.await("m3 has recorded the second run of m2", func() error {
+		peers, err := os.ReadFile(filepath.Join(m3.Dir, "peers"))
+		if len(regexp.MustCompile(`"epoch": ?2`).FindAll(peers, -1)) < 2 { // m1 has had its second run too
+			return fmt.Errorf("it has recorded %s: %v", peers, err)
+		}
+		return nil
+	})
+	m2.Kill()
+	m3.Kill()
+	m3.copyDir()
+	for _, m := range c.members {
+		m.putBack()
+	}
+	startRefused(c, m3, m1, m2)
+	followRecovery(c, "newest")
+}
+
+// startRefused starts all members, and checks that the refused ones end with advice for this case.
+func startRefused(c *cluster, trusted *member, refused ...*member) {
+	c.Helper()
+	trusted.start()
+	for _, m := range refused {
+		m.start()
+	}
+	for _, m := range refused {
+		if code := m.awaitExit(); code != 5 || !strings.Contains(m.LastLines(3), "follow the steps in `muster help recover`") {
+			c.Fatalf("%s ended with code %d", m.Name, code)
+		}
+	}
+}
+
+// followRecovery takes the steps that `muster help recover` and the commands in it print. The
+// cluster must then work, and have the given value.
+func followRecovery(c *cluster, value string) {
+	c.Helper()
+	muster := func(args ...string) string {
+		out, err := c.tool("muster", args...)
+		c.check(err)
+		return out
+	}
+	find := func(pattern, text string) []string {
+		match := regexp.MustCompile(pattern).FindStringSubmatch(text)
+		if match == nil {
+			c.Fatalf("%q is missing in:\n%s", pattern, text)
+		}
+		return match
+	}
+	inspect := find(`muster (recover inspect .*)`, muster("help", "recover"))[1]
+	reports, rank := map[*member]string{}, map[*member][]int{}
+	for _, m := range c.members {
+		m.stop()
+		reports[m] = muster(strings.Fields(strings.Replace(inspect, "DIR", m.Dir, 1))...)
+		for _, number := range find(`generation (\d+), last term (\d+), last index (\d+)`, reports[m])[1:] {
+			n, err := strconv.Atoi(number)
+			c.check(err)
+			rank[m] = append(rank[m], n)
+		}
+	}
+	best := slices.MaxFunc(c.members, func(a, b *member) int { return slices.Compare(rank[a], rank[b]) })
+	next := muster(strings.Fields(find(`run: muster (.*)`, reports[best])[1])...)
+	find("Start "+best.Name+" with the same flags as before", next)
+	c.startAll(best)
+	flag := find(`empty data directories, and with (\S+)`, next)[1]
+	for _, m := range without(c.members, best) {
+		m.wipe()
+		m.start(flag)
+	}
+	for _, m := range c.members {
+		m.expect("key", value)
+	}
+	c.expectCluster(c.members...)
+}
