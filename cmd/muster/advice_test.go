@@ -225,6 +225,7 @@ func TestAdvisedCommandsExist(t *testing.T) {
 		texts[name] = m.WayOut
 	}
 	root, flag := new(app).rootCommand(), regexp.MustCompile(`\s--([a-z][a-z-]+)`)
+	root.InitDefaultHelpCmd()
 	hasFlag := func(name string, command ...string) bool {
 		cmd, _, _ := root.Find(command)
 		return name == "help" || cmd.Flags().Lookup(name) != nil
