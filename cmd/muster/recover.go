@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/diagnose"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -120,7 +119,7 @@ func (a *app) proposeForceNew(dir string) error {
 
 // forceNewFlags returns the flags with which force-new accepts the inspected member.
 func forceNewFlags(r *muster.Inspection) string {
-	flags := "--cluster " + diagnose.ShellWord(r.Cluster)
+	flags := "--cluster " + shellWord(r.Cluster)
 	if r.NeedsOutdated() {
 		flags += " --outdated"
 	}
@@ -165,7 +164,7 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 	if r.Role() == cluster.Learner {
 		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")
 	}
-	printf(w, "If no other member has more, run: muster recover force-new --data-dir %s %s\n", diagnose.ShellWord(r.Dir), forceNewFlags(r))
+	printf(w, "If no other member has more, run: muster recover force-new --data-dir %s %s\n", shellWord(r.Dir), forceNewFlags(r))
 }
 
 func printReformation(w io.Writer, r *muster.Reformation) {
