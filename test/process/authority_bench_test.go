@@ -1,0 +1,109 @@
+package process
+
+import (
+	"context"
+	"crypto/tls"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	library "github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/network/certs"
+	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testcert"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// BenchmarkTokenAgainstFiles compares the rate of puts in two clusters with mutual TLS on both
+// ports: one has a token, the other certificates from files. Each iteration loads each cluster
+// for a second, so that both see the same disturbances.
+func BenchmarkTokenAgainstFiles(b *testing.B) {
+	ca := testcert.New(b, "ca")
+	own, alice := ca.Issue("member", -time.Hour, time.Hour), ca.Issue("alice", -time.Hour, time.Hour)
+	withFiles := startForBenchmark(b, "--peer-tls-cert", own.Cert, "--peer-tls-key", own.Key, "--peer-tls-ca", ca.File,
+		"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
+	token, dir := library.NewToken(0), b.TempDir()
+	withToken := startForBenchmark(b, "--token", token)
+	issue := exec.Command(testproc.Muster(b), "cert", "client", "alice", "--dir", dir, "--endpoint", withToken[0], longTimeout)
+	issue.Env = []string{"MUSTER_TOKEN=" + token}
+	if out, err := issue.CombinedOutput(); err != nil {
+		b.Fatalf("%v: %s", err, out)
+	}
+	issued := filepath.Join(dir, "alice")
+	files := dialWithCertificate(b, withFiles, alice.Cert, alice.Key, ca.File)
+	tokens := dialWithCertificate(b, withToken, issued+".crt", issued+".key", issued+"-ca.crt")
+	for _, clients := range []int{1, 100} {
+		b.Run("clients="+strconv.Itoa(clients), func(b *testing.B) {
+			var byFiles, byToken float64
+			for b.Loop() {
+				byFiles += putForASecond(b, files, clients)
+				byToken += putForASecond(b, tokens, clients)
+			}
+			b.ReportMetric(byFiles/float64(b.N), "files-puts/s")
+			b.ReportMetric(byToken/float64(b.N), "token-puts/s")
+			b.ReportMetric(byToken/byFiles, "token/files")
+		})
+	}
+}
+
+// startForBenchmark starts three members, and returns their endpoints.
+func startForBenchmark(b *testing.B, flags ...string) (endpoints []string) {
+	ms := testproc.Members(b.TempDir(), loopback.Addrs(b, 6), "n1", "n2", "n3")
+	for _, m := range ms {
+		if err := m.Start(testproc.Muster(b), append(m.MusterArgs(ms), flags...)...); err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(m.Kill)
+		endpoints = append(endpoints, "https://"+m.Client)
+	}
+	return endpoints
+}
+
+// dialWithCertificate returns a client of a cluster that accepts writes.
+func dialWithCertificate(b *testing.B, endpoints []string, cert, key, authority string) *clientv3.Client {
+	pair, err := certs.ReadKeyPair(cert, key)
+	if err != nil {
+		b.Fatal(err)
+	}
+	roots, err := certs.ReadPool(authority)
+	if err != nil {
+		b.Fatal(err)
+	}
+	config := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: roots}
+	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: config, Logger: zap.NewNop()})
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.Cleanup(func() { c.Close() })
+	putForASecond(b, c, 10)
+	return c
+}
+
+// putForASecond returns the rate of puts that the given number of clients reach.
+func putForASecond(b *testing.B, c *clientv3.Client, clients int) float64 {
+	ctx, cancel := context.WithTimeout(b.Context(), patience)
+	defer cancel()
+	var puts atomic.Int64
+	var writers sync.WaitGroup
+	start, value := time.Now(), strings.Repeat("v", 256)
+	for range clients {
+		writers.Go(func() {
+			for time.Since(start) < time.Second {
+				if _, err := c.Put(ctx, strconv.FormatInt(puts.Add(1), 10), value); err != nil {
+					b.Error(err)
+					return
+				}
+			}
+		})
+	}
+	writers.Wait()
+	return float64(puts.Load()) / time.Since(start).Seconds()
+}
