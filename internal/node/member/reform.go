@@ -45,7 +45,8 @@ func (r *Recovered) Reformed() bool {
 }
 
 // Recover reads the data directory of a stopped member. As at startup, it first
-// completes any snapshot installation or [Reform] that a crash has interrupted.
+// completes any snapshot installation or [Reform] that a crash has interrupted. If the log is
+// read-only, it does so only in memory.
 func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs StateStore) (Recovered, error) {
 	var r Recovered
 	if _, err := docs.LoadState(&r.State); err != nil {

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -19,6 +20,10 @@ func (l *Log) Append(bs []Batch) error {
 	size, sync, err := l.check(bs)
 	if err != nil {
 		return err
+	}
+	if l.opt.ReadOnly {
+		l.appendInMemory(bs)
+		return nil
 	}
 	if size > 0 {
 		if l.w.off >= l.opt.SegmentBytes {
@@ -44,6 +49,17 @@ func (l *Log) Append(bs []Batch) error {
 		}
 	}
 	return nil
+}
+
+// appendInMemory makes the batches visible to the readers of a read-only log.
+func (l *Log) appendInMemory(bs []Batch) {
+	l.pending = l.pending[:0]
+	for _, b := range bs {
+		for _, e := range b.Entries {
+			l.pending = append(l.pending, locate(e, math.MaxUint32, 0))
+		}
+	}
+	l.publish(bs)
 }
 
 // check returns the encoded size of the batches, and whether they must be synced, or an

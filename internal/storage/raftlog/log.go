@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -53,6 +54,10 @@ type Options struct {
 	// Open changes a segment. Its error ends Open.
 	Accept func(last uint64) error
 
+	// ReadOnly leaves the files as they are, including an incomplete record at the end. Append then
+	// changes only what this Log returns, and Compact must not be called. The directory must exist.
+	ReadOnly bool
+
 	// OnSync, if not nil, is called with the duration of each sync by the goroutine
 	// that appends.
 	OnSync func(time.Duration)
@@ -68,6 +73,9 @@ func (o Options) withDefaults() Options {
 		// Enough for the applier and for followers that are some hundred
 		// milliseconds behind. Older entries are read from the page cache.
 		o.CacheBytes = 2 << 20
+	}
+	if o.ReadOnly {
+		o.CacheBytes = math.MaxInt64 // the cache has the only copy of appended entries
 	}
 	return o
 }
@@ -112,7 +120,10 @@ type Log struct {
 func Open(dir string, opt Options) (*Log, error) {
 	opt = opt.withDefaults()
 	l := &Log{dir: dir, opt: opt, cache: cache{limit: opt.CacheBytes}}
-	err := opt.FS.MkdirAll(dir, 0o700)
+	var err error
+	if !opt.ReadOnly {
+		err = opt.FS.MkdirAll(dir, 0o700)
+	}
 	if err == nil {
 		err = l.recover()
 	}
@@ -178,7 +189,7 @@ func (l *Log) Close() error {
 	if errors.Is(err, ErrClosed) {
 		return nil
 	}
-	if err == nil {
+	if err == nil && !l.opt.ReadOnly {
 		err = l.writeLastMark()
 	}
 	l.mu.Lock()

@@ -23,10 +23,10 @@ type link struct {
 	limit int64 // end of the last record, as the next segment states it; -1 in the newest segment
 }
 
-// recover loads the log and starts a new segment.
+// recover loads the log and, unless it is read-only, starts a new segment.
 func (l *Log) recover() error {
 	numbers, err := l.listSegments()
-	if err != nil {
+	if err != nil || len(numbers) == 0 && l.opt.ReadOnly {
 		return err
 	}
 	if len(numbers) == 0 {
@@ -58,6 +58,9 @@ func (l *Log) recover() error {
 			return err
 		}
 	}
+	if l.opt.ReadOnly {
+		return nil
+	}
 	return l.continueAfter(chain[len(chain)-1], s, numbers)
 }
 
@@ -73,6 +76,7 @@ func (l *Log) listSegments() ([]uint32, error) {
 		base, incomplete := strings.CutSuffix(name, tmpSuffix)
 		n, ok := parseSegmentName(base)
 		switch {
+		case incomplete && l.opt.ReadOnly:
 		case ok && incomplete:
 			if err := l.removeFile(name); err != nil {
 				return nil, err

@@ -66,10 +66,10 @@ type Outcome struct {
 	Before        bool
 }
 
-// Inspect reads the data directory of a stopped member. Like a starting node, it
-// completes operations that a crash has interrupted, but changes nothing else. It returns
-// the errors of packages datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the
-// node runs.
+// Inspect reads the data directory of a stopped member. It changes neither the state nor the log,
+// because the member's next start must see whether the end of the log is damaged. If a crash has
+// interrupted an operation, the report shows the result that the start will complete. Inspect returns
+// the errors of packages datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the node runs.
 func Inspect(dir string, opt Options) (Report, error) {
 	p, err := open(dir, opt)
 	if err != nil {
@@ -100,6 +100,8 @@ type stopped struct {
 	log  *raftlog.Log
 	self wire.Identity
 	held member.Recovered
+
+	writable bool // the log is opened for writing
 }
 
 func open(path string, opt Options) (*stopped, error) {
@@ -122,7 +124,7 @@ func (p *stopped) read() error {
 	if err != nil {
 		return err
 	}
-	if p.log, err = raftlog.Open(p.dir.LogPath(), raftlog.Options{FS: p.dir.FS()}); err != nil {
+	if p.log, err = raftlog.Open(p.dir.LogPath(), raftlog.Options{FS: p.dir.FS(), ReadOnly: !p.writable}); err != nil {
 		return fmt.Errorf("open log: %w", err)
 	}
 	snapshots, err := snapshot.Open(p.dir.SnapshotPath(), p.dir.FS())
@@ -133,8 +135,8 @@ func (p *stopped) read() error {
 	return err
 }
 
-// checkLogComplete returns an error if the end of the log is known to be lost. Opening the log would
-// create a new segment, which would hide a missing one from the member's next start.
+// checkLogComplete returns an error if the end of the log is known to be lost. The remaining
+// segments would look like a complete log.
 func (p *stopped) checkLogComplete() error {
 	journal, err := damage.Open(p.dir)
 	if err != nil {
@@ -222,7 +224,11 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		return Outcome{Report: r}, fmt.Errorf("%w: it belongs to cluster %q, not %q; check the path of the directory",
 			ErrUnfit, r.Cluster, name)
 	}
-	out := Outcome{Before: p.held.Reformed()}
+	p.writable = true
+	if err := p.reread(); err != nil {
+		return Outcome{Report: r}, err
+	}
+	out := Outcome{Before: p.held.Reformed() && r.Outdated == ""}
 	if !out.Before {
 		if err := p.held.Reform(p.self.NodeID, p.log, p.dir); err != nil {
 			return Outcome{Report: r}, err

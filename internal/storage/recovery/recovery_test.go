@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -317,4 +318,69 @@ func crashModes(at int) (modes []crashfs.Mode) {
 		}
 	}
 	return modes
+}
+
+// logFiles returns the content of the files of the log, by name.
+func logFiles(t *testing.T, fs *crashfs.FS) map[string]string {
+	t.Helper()
+	names, err := fs.List(path + "/log")
+	check(t, err)
+	files := map[string]string{}
+	for _, name := range names {
+		f, err := fs.Open(path + "/log/" + name)
+		check(t, err)
+		info, err := f.Stat()
+		check(t, err)
+		b := make([]byte, info.Size())
+		_, err = f.ReadAt(b, 0)
+		check(t, errors.Join(err, f.Close()))
+		files[name] = string(b)
+	}
+	return files
+}
+
+// The next start judges the end of the log, so it must find that end as it was.
+func TestOnlyAnAcceptedForceNewChangesTheLog(t *testing.T) {
+	fs, all := lay(t, []entry{{term: 1}, {term: 2}}, 2)
+	before := logFiles(t, fs)
+	_, err := Inspect(path, Options{FS: fs})
+	check(t, err)
+	if !maps.Equal(before, logFiles(t, fs)) {
+		t.Fatal("Inspect has changed the log")
+	}
+	if _, err := ForceNew(path, Options{FS: fs, Cluster: "other"}); !errors.Is(err, ErrUnfit) || !maps.Equal(before, logFiles(t, fs)) {
+		t.Fatalf("a ForceNew that must be refused has changed the log: %v", err)
+	}
+	// A crash has interrupted a ForceNew. Inspect reports its result, but leaves it to the start.
+	changeState(t, fs, func(s *member.State) { s.Reform = &member.Reform{Only: all[0], Index: 4, Term: 3, Generation: 1} })
+	r, err := Inspect(path, Options{FS: fs})
+	if err != nil || r.LastIndex != 4 || len(r.Members) != 1 || !maps.Equal(before, logFiles(t, fs)) {
+		t.Fatalf("after an interrupted ForceNew: %+v, %v", r, err)
+	}
+	if out, err := ForceNew(path, Options{FS: fs}); err != nil || !out.Before || len(logOf(t, fs)) != 3 {
+		t.Fatalf("ForceNew did not finish it: %+v, %v", out, err)
+	}
+}
+
+// A member may be refused before it has written anything after a ForceNew. Another ForceNew must not
+// take that for a repetition of the first.
+func TestForceNewOutdatedRightAfterForceNew(t *testing.T) {
+	fs, _ := lay(t, []entry{{term: 1}}, 2)
+	_, err := ForceNew(path, Options{FS: fs})
+	check(t, err)
+	changeState(t, fs, func(s *member.State) { s.Outdated, s.Newer = "so they say", 2 })
+	if out, err := ForceNew(path, Options{FS: fs, Outdated: true}); err != nil || out.Before || out.Generation != 3 || out.Unfit != "" {
+		t.Fatalf("%+v, %v", out, err)
+	}
+}
+
+func changeState(t *testing.T, fs *crashfs.FS, change func(*member.State)) {
+	t.Helper()
+	d, err := datadir.Open(path, datadir.Options{FS: fs, Offline: true})
+	check(t, err)
+	var s member.State
+	_, err = d.LoadState(&s)
+	check(t, err)
+	change(&s)
+	check(t, errors.Join(d.SaveState(s), d.Close()))
 }
