@@ -158,6 +158,10 @@ All nodes need the same seeds. Start this member:
   muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
 `, r.ClusterID, r.Cluster, strings.ToUpper(r.Name))
 	}
+	printf(w, `
+A snapshot holds no token and no TLS settings. If the old cluster had a token, add --token-file FILE
+on every node, or the data is served in plain text. Its clients then need new certificates.
+`)
 }
 
 // keepsDefaultName reports whether a node whose start has failed with err must be started as

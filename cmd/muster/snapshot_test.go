@@ -83,7 +83,7 @@ func TestSnapshotAndRestore(t *testing.T) {
 	damagedFile(t, file, file+"3")
 	try(exit.Failed, "damaged backup", "snapshot status "+file+"3")
 	try(exit.Failed, "damaged backup", "restore "+file+"3 --data-dir "+r1)
-	try(exit.OK, "Start this member:", "restore "+file+" --data-dir "+r1+" --name r1")
+	try(exit.OK, "add --token-file FILE", "restore "+file+" --data-dir "+r1+" --name r1")
 	try(exit.Data, "not empty", "restore "+file+" --data-dir "+r1+" --name r1")
 
 	addr, _ = alone(t, "r1", r1)
