@@ -165,3 +165,22 @@ func TestStatusShowsTheMemberThatIsLeastProtected(t *testing.T) {
 	n.addr = plain
 	n.refused("Write http://", n.token...)
 }
+
+// A revocation can't be undone, and the token may be the administrator's only credential.
+func TestLastTokenRevokesItselfOnlyWithForce(t *testing.T) {
+	t.Parallel()
+	n := startWithToken(t, "--single")
+	root := n.issue(t.TempDir(), "root")
+	first, _ := os.ReadFile(n.file)
+	info, _ := muster.ParseToken(string(first))
+	for _, id := range []string{info.ID, strings.ToUpper(info.ID), string(first)} {
+		code, _, stderr := runMuster(nil, "token", "revoke", id, "--endpoint", n.addr, "--token-file", n.file, "--timeout=30s")
+		if code != exit.Failed || !strings.Contains(stderr, "muster token create") {
+			t.Fatalf("exit %d, %s", code, stderr)
+		}
+	}
+	second := n.ok("was added", n.token, "token", "create")
+	n.ok("can't join again", n.token, "token", "revoke", info.ID)
+	n.ok("No valid token is left", []string{"--token-file", fileWith(t, second)}, "token", "revoke", second, "--force")
+	n.ok("No valid token is left", root, "token", "revoke", n.ok("was added", root, "token", "create"))
+}

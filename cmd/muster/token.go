@@ -154,20 +154,42 @@ func dateOr(t time.Time, none string) string {
 }
 
 func (a *app) tokenRevokeCommand() *cobra.Command {
-	return a.clientCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Make the cluster refuse a token for good",
 		Long: "Make the cluster refuse a token for good. `muster token list` shows the IDs.\n\n" +
 			"Members that have joined with the token stay, and client certificates that were issued with\n" +
 			"it stay valid. `muster remove` ends the former; `muster cert rotate` and `retire` the latter.",
 		Args: wantArgs(1, 1),
-	}, func(ctx context.Context, s *session, args []string) error {
-		id := strings.TrimSpace(args[0])
+	}
+	force := cmd.Flags().Bool("force", false, "revoke the token of this command even if it is the last valid one")
+	return a.clientCommand(cmd, func(ctx context.Context, s *session, args []string) error {
+		id := strings.ToLower(strings.TrimSpace(args[0]))
 		if info, err := muster.ParseToken(id); err == nil {
 			id = info.ID
 		} else if id == "" || config.HideTokens(id) != id { // a part of a token must not be sent, because paths are logged
 			return exit.Usagef("want the ID of a token, as `muster token list` shows it")
 		}
-		return s.printDone(s.RevokeToken(ctx, id))
+		trust, err := s.Trust(ctx)
+		if err != nil {
+			return err
+		}
+		valid := slices.DeleteFunc(trust.Tokens, func(t pki.TokenInfo) bool { return tokenState(t) != "valid" })
+		wasValid := slices.ContainsFunc(valid, func(t pki.TokenInfo) bool { return t.ID == id })
+		isLast := wasValid && len(valid) == 1
+		if isLast && id == s.TokenID() && !*force {
+			return exit.WithHint(fmt.Errorf("%s is the last valid token, and this command uses it; nothing was changed", id),
+				"Run `muster token create` first, and keep its output. With --force the token is revoked anyway:\n"+
+					"no node can join then, and you need a certificate or root's password to create another token.")
+		}
+		if err := s.printDone(s.RevokeToken(ctx, id)); err != nil {
+			return err
+		}
+		if isLast {
+			fmt.Fprintln(a.err, "warning: No valid token is left, so no node can join. `muster token create` prints a new one.")
+		} else if wasValid {
+			fmt.Fprintln(a.err, "warning: A member that runs with this token can't join again after losing its disk. Give it a valid one.")
+		}
+		return nil
 	})
 }
