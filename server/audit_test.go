@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -258,8 +259,29 @@ func TestAuditNamesTheClientsCertificate(t *testing.T) {
 	post(t, a.ClientAddr(), "/v3/kv/put", `{"key":"aw=="}`, ca, "bob")
 	post(t, a.ClientAddr(), "/console/api/write", `{"key":"Yw=="}`, ca, "cy")
 	post(t, a.ClientAddr(), "/v1/policy", `{"settings":{"target-voters":"3"}}`, ca, "di")
-	a.want(`action:Put,result:ok,via:grpc,cert:CN=ann,*`, `action:Put,result:ok,via:json,cert:CN=bob,key:k`,
+	a.want(`action:Put,result:ok,via:grpc,cert:CN=ann,*`, `action:Put,result:ok,via:json,cert:CN=bob,cert_authority:CN=ca,key:k`,
 		`action:Txn,result:ok,via:console,cert:CN=cy,*`, `action:POST /v1/policy,result:ok,via:http,cert:CN=di,*`)
+}
+
+// After a token was stolen, the log must show what was done with it, and who came without credentials.
+func TestAuditNamesTheToken(t *testing.T) {
+	token := muster.NewToken(0)
+	info, _ := muster.ParseToken(token)
+	a := newAudited(t, func(c *Config) { c.Node.Token = token })
+	withToken, err := muster.TokenTLS(token)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, cfg := range []*tls.Config{withToken, {InsecureSkipVerify: true}} {
+		c := http.Client{Transport: &http.Transport{TLSClientConfig: cfg, DisableKeepAlives: true}}
+		resp, err := c.Post("https://"+strings.TrimPrefix(a.ClientAddr(), "https://")+"/v3/kv/put", "", strings.NewReader(`{"key":"aw=="}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+	}
+	a.want(`action:Put,result:ok,via:json,cert:CN=root,cert_authority:CN=muster administrators `+info.ID+`,key:k`,
+		`action:Put,result:unauthenticated,via:json,error:*`)
 }
 
 func TestAuditLogMustOpenAtTheStart(t *testing.T) {

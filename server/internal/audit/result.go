@@ -59,6 +59,9 @@ func resultOf(err error, mayHaveChanged bool) result {
 			return r.result
 		}
 	}
+	if status.Code(err) == codes.Unauthenticated { // also the errors of package gate
+		return unauthenticated
+	}
 	if !mayHaveChanged || is(rpctypes.ErrGRPCNoLeader) || is(rpctypes.ErrGRPCUnhealthy) {
 		return failed
 	}
@@ -109,6 +112,7 @@ func (l *Log) record(e entry, details func(*record)) {
 	r.text("user", e.user)
 	r.text("cert", e.cert)
 	r.text("cert_serial", e.serial)
+	r.text("cert_authority", e.authority)
 	r.text("error", e.err)
 	details(r)
 	l.add(r, queue)

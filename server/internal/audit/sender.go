@@ -18,6 +18,7 @@ type sender struct {
 	via          string // the protocol
 	addr         string
 	cert, serial string // of the verified client certificate
+	authority    string // the subject of the trusted certificate with which it was verified
 }
 
 // newSender returns the sender at the other end of a connection. state is nil without TLS.
@@ -30,8 +31,10 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 		s.addr = "in-process"
 	}
 	if state != nil && len(state.VerifiedChains) > 0 {
-		cert := state.VerifiedChains[0][0]
-		s.cert, s.serial = cert.Subject.String(), fmt.Sprintf("%X", cert.SerialNumber.Bytes())
+		chain := state.VerifiedChains[0]
+		s.cert, s.serial = chain[0].Subject.String(), fmt.Sprintf("%X", chain[0].SerialNumber.Bytes())
+		// A client with a token signs its own certificate, so only the end of the chain identifies it.
+		s.authority = chain[len(chain)-1].Subject.String()
 	}
 	return s
 }
@@ -43,9 +46,9 @@ const senderKey = "muster-audit-sender-bin"
 // senderOf returns the sender of a gRPC call, without the user. It returns false for the calls that the
 // Lock and Election services make, because the request that has caused them is recorded.
 func (l *Log) senderOf(ctx context.Context) (sender, bool) {
-	if v := metadata.ValueFromIncomingContext(ctx, senderKey); len(v) >= 5 {
-		if v = v[len(v)-5:]; subtle.ConstantTimeCompare([]byte(v[0]), []byte(l.secret)) == 1 {
-			return sender{via: v[1], addr: v[2], cert: v[3], serial: v[4]}, v[1] != ""
+	if v := metadata.ValueFromIncomingContext(ctx, senderKey); len(v) >= 6 {
+		if v = v[len(v)-6:]; subtle.ConstantTimeCompare([]byte(v[0]), []byte(l.secret)) == 1 {
+			return sender{via: v[1], addr: v[2], cert: v[3], serial: v[4], authority: v[5]}, v[1] != ""
 		}
 	}
 	p, ok := peer.FromContext(ctx)
@@ -67,7 +70,7 @@ func (l *Log) forward(ctx context.Context) context.Context {
 		r.passedOn.Store(true)
 	}
 	return metadata.AppendToOutgoingContext(ctx,
-		senderKey, l.secret, senderKey, s.via, senderKey, s.addr, senderKey, s.cert, senderKey, s.serial)
+		senderKey, l.secret, senderKey, s.via, senderKey, s.addr, senderKey, s.cert, senderKey, s.serial, senderKey, s.authority)
 }
 
 // DialOptions returns the options for the connection on which the gateway, the console, and the Lock and
