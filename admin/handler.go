@@ -84,6 +84,7 @@ func NewHandler(cfg Config) *Handler {
 	h.Handle("POST /v1/transfer", h.transfer)
 	h.Handle("POST /v1/abandon-genesis", h.abandonGenesis)
 	h.Handle("GET /v1/trust", h.withAuthority(trust))
+	h.Handle("GET /v1/trust/authorities", h.withAuthority(authorities))
 	h.Handle("POST /v1/trust/certificates", h.withAuthority(issue))
 	h.Handle("POST /v1/trust/tokens", h.withAuthority(addToken))
 	h.Handle("POST /v1/trust/tokens/{id}/revoke", h.withAuthority(revokeToken))

@@ -79,6 +79,16 @@ func trust(ctx context.Context, _ *http.Request, a *muster.Authority) (any, erro
 	return describeTrust(t), err
 }
 
+// Authorities returns the authorities, newest first. Unlike [Client.Trust], every user may call it. It needs a quorum.
+func (c *Client) Authorities(ctx context.Context) ([]Authority, error) {
+	return Get[[]Authority](ctx, c, "/v1/trust/authorities")
+}
+
+func authorities(ctx context.Context, _ *http.Request, a *muster.Authority) (any, error) {
+	t, err := a.Sync(ctx)
+	return describeTrust(t).Authorities, err
+}
+
 func describeTrust(t pki.Trust) Trust {
 	out := Trust{Authorities: []Authority{}, Tokens: append([]pki.TokenInfo{}, t.Tokens...)}
 	for _, c := range t.Authorities {

@@ -41,11 +41,11 @@ func (a *app) certCACommand() *cobra.Command {
 	return a.clientCommand(&cobra.Command{
 		Use: "ca", Short: "Print the certificate (PEM) with which clients verify the members", Args: noArgs,
 	}, func(ctx context.Context, s *session, _ []string) error {
-		trust, err := s.Trust(ctx)
+		authorities, err := s.Authorities(ctx)
 		if err != nil {
 			return err
 		}
-		return s.print(trust.Authorities, func(w io.Writer) { fmt.Fprint(w, trust.CA()) })
+		return s.print(authorities, func(w io.Writer) { fmt.Fprint(w, admin.Trust{Authorities: authorities}.CA()) })
 	})
 }
 
@@ -67,6 +67,7 @@ func (a *app) certClientCommand() *cobra.Command {
 		Short: "Issue a certificate for a user, and write it to files",
 		Long: `Issue a certificate for the user NAME. The key is created on this machine, and is not sent.
 The command writes NAME.crt, NAME.key and NAME-ca.crt. Run it again to renew them.
+It needs a quorum, so renew a certificate well before it expires.
 
 While authentication is disabled, every certificate gives full access. Afterwards it gives
 the permissions of the user, who need not have a password.`,

@@ -184,3 +184,22 @@ func TestLastTokenRevokesItselfOnlyWithForce(t *testing.T) {
 	n.ok("No valid token is left", []string{"--token-file", fileWith(t, second)}, "token", "revoke", second, "--force")
 	n.ok("No valid token is left", root, "token", "revoke", n.ok("was added", root, "token", "create"))
 }
+
+// A user with a password needs the new authority before the old one is retired.
+func TestEveryUserGetsTheNewAuthority(t *testing.T) {
+	t.Parallel()
+	n := startWithToken(t, "--single", "--bcrypt-cost=4")
+	n.ok("", n.token, "user", "add", "root:secret")
+	n.ok("", n.token, "user", "add", "ann:secret")
+	n.ok("", n.token, "auth", "enable")
+	ann := []string{"--user=ann:secret", "--cacert", fileWith(t, n.ok("", n.token, "cert", "ca"))}
+	n.ok("", n.token, "cert", "rotate")
+	ann[2] = fileWith(t, n.ok("BEGIN CERTIFICATE", ann, "cert", "ca"))
+	n.ok("", n.token, "cert", "retire")
+	n.ok("n1", ann, "members")
+	for _, credentials := range [][]string{ann, ann[1:]} {
+		if code, out, _ := runMuster(nil, slices.Concat([]string{"token", "list", "--endpoint", n.addr}, credentials)...); code == exit.OK {
+			t.Errorf("%v may list the tokens: %s", credentials, out)
+		}
+	}
+}
