@@ -1,7 +1,9 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -202,4 +204,17 @@ func TestEveryUserGetsTheNewAuthority(t *testing.T) {
 			t.Errorf("%v may list the tokens: %s", credentials, out)
 		}
 	}
+}
+
+func TestMistakesWithAValidTokenAreNamed(t *testing.T) {
+	t.Parallel()
+	n := startWithToken(t, "--single")
+	token, _ := os.ReadFile(n.file)
+	for _, format := range []string{"MUSTER_TOKEN=%s", `"%s"`, "# production\n%s", "%s # production"} {
+		n.refused("other text around the token", "--token-file", fileWith(t, fmt.Sprintf(format, bytes.TrimSpace(token))))
+	}
+	alice := n.issue(t.TempDir(), "alice")
+	n.addr = n.peer
+	n.refused("is a member's peer address", n.token...)
+	n.refused("is a member's peer address", alice...)
 }

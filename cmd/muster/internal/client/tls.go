@@ -68,7 +68,9 @@ func explainTLS(endpoint string, err error) error {
 	case isPlainServer(err):
 		return exit.WithHint(fmt.Errorf("the server at %s does not use TLS", endpoint),
 			"Write http:// before the address in --endpoint, or leave out --cacert and --cert.")
-	case errors.As(err, &untrusted):
+	case errors.As(err, &untrusted) && isPeerPort(untrusted):
+		return peerPortError(endpoint)
+	case untrusted != nil:
 		return exit.WithHint(fmt.Errorf("the certificate of the member at %s can't be verified: %w", endpoint, untrusted.Err),
 			verificationHint(untrusted))
 	case isAlert:

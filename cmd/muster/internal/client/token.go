@@ -81,11 +81,23 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 	case isPlainServer(err):
 		return exit.WithHint(fmt.Errorf("the server at %s does not use TLS, which %s implies", endpoint, t.source),
 			"Write http:// before the address in --endpoint, or name an address of the member that uses TLS.")
+	case ok && isPeerPort(untrusted):
+		return peerPortError(endpoint)
 	case ok:
 		err := fmt.Errorf("the token of %s does not work with the member at %s: %w", t.source, endpoint, untrusted.Err)
-		return exit.WithHint(err, otherToken)
+		return exit.WithHint(err, otherToken+"\nA node that has not joined yet accepts only the token with which it was started.")
 	}
 	return nil
+}
+
+// isPeerPort reports whether a server has shown the certificate with which a peer port refuses those without a token.
+func isPeerPort(e *tls.CertificateVerificationError) bool {
+	return e.UnverifiedCertificates[0].Subject.CommonName == "this cluster requires a token"
+}
+
+func peerPortError(endpoint string) error {
+	return exit.WithHint(fmt.Errorf("%s is a member's peer address, which is only for other members", endpoint),
+		"Use its client address (--listen of `muster serve`) in --endpoint.")
 }
 
 // transportCredentials returns the credentials of gRPC for a TLS configuration.

@@ -54,6 +54,11 @@ func DecodeToken(r io.Reader) (string, error) {
 // CheckToken returns a token without the white space around it, or an error that says what is wrong with it.
 func CheckToken(token string) (string, error) {
 	if _, err := muster.ParseToken(token); err != nil {
+		if found := tokenPattern.FindAllString(token, 2); len(found) == 1 {
+			if _, err := muster.ParseToken(found[0]); err == nil {
+				return "", errors.New("there is other text around the token, such as quotes, a comment or MUSTER_TOKEN=; remove it")
+			}
+		}
 		return "", errors.New(strings.TrimPrefix(err.Error(), muster.ErrConfig.Error()+": "))
 	}
 	return strings.TrimSpace(token), nil
