@@ -109,7 +109,7 @@ func invalidFields(file string) []invalidValues {
 // alwaysValid lists the fields that have no invalid value.
 var alwaysValid = []string{
 	"Policy.DeadAfter", "Policy.RemoveAfter", "Policy.JoinExpiry", // negative means never
-	"KeepClusterName", "AdoptClusterName", "Readvertise",
+	"Policy.AllVote", "KeepClusterName", "AdoptClusterName", "Readvertise",
 	"DiskSpace", "Confidential", "Answer", "PeerHTTP", "OnLogSync", "OnRoundTrip", "OnEvent",
 }
 

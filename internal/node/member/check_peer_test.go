@@ -28,7 +28,7 @@ func someone(name string, epoch uint64, boots ...string) wire.Hello {
 func view() *View {
 	me := someone("n1", 4, "me")
 	v := &View{cfg: &Config{Self: me.Self, Epoch: 4, Boots: me.Boots, Cluster: "c"}, Stage: wire.InCluster}
-	v.Status.ClusterID = me.ClusterID
+	v.Status.Cluster, v.Status.ClusterID = me.Cluster, me.ClusterID
 	for _, name := range []string{"n1", "n2", "n3"} {
 		v.Membership.Members = append(v.Membership.Members, someone(name, 0).Self.Member(cluster.Voter))
 	}
