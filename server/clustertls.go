@@ -112,7 +112,7 @@ func refuseStranger(w http.ResponseWriter, st *status.Status) {
 	switch st.Code() {
 	case codes.Unavailable, codes.DeadlineExceeded:
 		e.Code, code = admin.CodeNoLeader, http.StatusServiceUnavailable
-		e.Message = "this member can't check passwords now: " + e.Message
+		e.Message = "this member can't check users and passwords now: " + e.Message
 	case codes.ResourceExhausted:
 		e.Code, code = admin.CodeOverloaded, http.StatusTooManyRequests
 	default:

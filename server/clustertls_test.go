@@ -361,3 +361,38 @@ func TestPagesOfOtherSitesGetNoAccessWithAToken(t *testing.T) {
 	all.expect(http.StatusForbidden, all.httpClient(all.certified("root", time.Hour)), putA, "Origin", "https://other.example")
 	all.expect(http.StatusUnauthorized, all.httpClient(all.anonymous()), putA, "Origin", "https://other.example")
 }
+
+// Deleting the user is the only way to end one certificate early.
+func TestCertificateEndsWithItsUser(t *testing.T) {
+	t.Parallel()
+	m := withToken(t, func(c *Config) {
+		c.HTTPHandlers = map[string]http.Handler{"/own": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	})
+	m.enableAuth()
+	ann := m.certified("ann", time.Hour)
+	awaitEnd := m.watch(m.ctx, ann)
+	m.must(m.etcd(clientv3.Config{TLS: m.certified("root", time.Hour)}).UserDelete(m.ctx, "ann"))
+	for _, request := range []string{"GET /own", "GET /v1/status", "GET /metrics", "POST /v3/cluster/member/list {}"} {
+		if body := m.expect(http.StatusUnauthorized, m.httpClient(ann), request); !strings.Contains(body, "does not exist") {
+			t.Errorf("%s: the refusal doesn't name its cause: %.200s", request, body)
+		}
+	}
+	if t.Failed() {
+		return
+	}
+	awaitEnd()
+
+	// As with etcd, a password takes precedence over the name in a certificate.
+	m.must(m.etcd(clientv3.Config{TLS: ann, Username: "root", Password: "secret"}).Put(m.ctx, "b", ""))
+}
+
+// Profiles show the command line, and can slow the member down.
+func TestProfilesNeedRootWithAToken(t *testing.T) {
+	t.Parallel()
+	m := withToken(t, func(c *Config) { c.HTTP.Profiles = true })
+	m.enableAuth()
+	for _, request := range []string{"GET /debug/pprof/", "GET /debug/pprof/cmdline", "GET /debug/pprof/heap"} {
+		m.expect(http.StatusForbidden, m.httpClient(m.certified("ann", time.Hour)), request)
+		m.expect(http.StatusOK, m.httpClient(m.certified("root", time.Hour)), request)
+	}
+}

@@ -169,7 +169,8 @@ func (s *Server) serveGateway(w http.ResponseWriter, r *http.Request) {
 }
 
 // addProfiles serves Go's runtime profiles, as etcd does. A profile that takes long
-// ends when the server stops.
+// ends when the server stops. If the cluster issues the certificate of the client port, and
+// authentication is enabled, only root gets profiles.
 func (s *Server) addProfiles(mux *http.ServeMux) {
 	const path = "/debug/pprof/"
 	if runtime.SetMutexProfileFraction(-1) == 0 { // otherwise the program has set it
@@ -179,6 +180,12 @@ func (s *Server) addProfiles(mux *http.ServeMux) {
 		"": pprof.Index, "cmdline": s.serveCommandLine, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
 	} {
 		mux.HandleFunc(path+name, func(w http.ResponseWriter, r *http.Request) {
+			if s.gate != nil {
+				if err := s.api.AdmitHTTPLocally(r); err != nil { // profiles must also work without a quorum
+					refuse(w, r, status.Convert(err))
+					return
+				}
+			}
 			ctx, cancel := context.WithCancel(r.Context())
 			defer cancel()
 			defer context.AfterFunc(s.stopping, cancel)()
@@ -216,7 +223,7 @@ func (s *Server) rootOnly(next http.Handler) http.Handler {
 	})
 }
 
-// refuse responds to a request that changes the cluster and is not from root.
+// refuse responds to a request that needs root and is not from root.
 func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
 	e, code := admin.Error{Outcome: admin.DidNotHappen}, http.StatusForbidden
 	switch st.Code() {
@@ -233,7 +240,7 @@ func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
 		e.Code, e.Message, code = admin.CodeOverloaded, st.Message(), http.StatusTooManyRequests
 	default:
 		e.Code = admin.CodePermissionDenied
-		e.Message = st.Message() + ": only root may change the cluster or see its tokens while authentication is enabled"
+		e.Message = st.Message() + ": only root may change the cluster, or see its tokens and profiles, while authentication is enabled"
 	}
 	admin.WriteJSON(w, code, e)
 }

@@ -161,9 +161,18 @@ func (s *Server) AdmitHTTP(r *http.Request) error {
 			return err
 		}
 	}
-	auth, err := s.latestAuth(ctx)
-	if err != nil || !auth.Enabled() {
+	if _, err := s.latestAuth(ctx); err != nil {
 		return err
+	}
+	return s.AdmitHTTPLocally(r)
+}
+
+// AdmitHTTPLocally is like [Server.AdmitHTTP], but uses the users and roles that this member has applied. So it
+// needs no quorum.
+func (s *Server) AdmitHTTPLocally(r *http.Request) error {
+	ctx, auth := r.Context(), s.cfg.Store.Auth()
+	if !auth.Enabled() {
+		return nil
 	}
 	if name, password, ok := r.BasicAuth(); ok {
 		if err := s.checkPassword(s.HTTPContext(r), auth, name, password); err != nil {

@@ -25,6 +25,19 @@ func (s *Server) AwaitUsers(ctx context.Context) error {
 	return nil
 }
 
+// HasUser reports whether a user exists in the state that this member has applied.
+func (s *Server) HasUser(name string) bool {
+	_, exists := s.cfg.Store.Auth().User(name)
+	return exists
+}
+
+// SyncUsers waits until this member has applied all changes of users that were committed before the call. The
+// errors are etcd's.
+func (s *Server) SyncUsers(ctx context.Context) error {
+	_, err := s.latestAuth(ctx)
+	return err
+}
+
 // LoggedIn reports whether the request of ctx has the token of an existing user. It returns false if the
 // request has no token or authentication is disabled, and etcd's error for an invalid token.
 func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
@@ -38,8 +51,7 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, s.toGRPC(err)
 	}
-	_, exists := s.cfg.Store.Auth().User(c.Name) // a signed token outlives its user
-	return c.Name != "" && exists, nil
+	return c.Name != "" && s.HasUser(c.Name), nil // a signed token outlives its user
 }
 
 // LoggedInHTTP is like [Server.LoggedIn] for an HTTP request, which may also have a name and a password (Basic).

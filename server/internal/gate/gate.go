@@ -1,6 +1,7 @@
 // Package gate guards the addresses of the client port whose certificate comes from the cluster's own
 // authority. A caller needs a certificate of that authority or, while authentication is enabled, a user's
-// password. The gate decides only whether a request is handled at all; package etcdapi checks permissions.
+// password. While authentication is enabled, a certificate suffices only if its user exists. The gate decides
+// only whether a request is handled at all; package etcdapi checks permissions.
 //
 // Connections without TLS are not checked. They belong to an address that was configured as plain text, or to
 // the process itself.
@@ -14,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -47,7 +49,9 @@ var (
 // Users is the server of the etcd API. Package etcdapi documents its methods.
 type Users interface {
 	AuthEnabled() bool
+	HasUser(name string) bool
 	AwaitUsers(ctx context.Context) error
+	SyncUsers(ctx context.Context) error
 	LoggedIn(ctx context.Context) (bool, error)
 	LoggedInHTTP(r *http.Request) (bool, error)
 }
@@ -67,7 +71,24 @@ type Gate struct {
 // admitted is a connection that must be closed when its credentials are no longer valid.
 type admitted struct {
 	chains [][]*x509.Certificate // none: the client has logged in with a password
+	asUser atomic.Bool           // a request was admitted for the certificate alone
 	failed bool                  // the last check has failed; only Run uses it
+}
+
+// userOf returns the user for whom a verified certificate was issued.
+func userOf(chains [][]*x509.Certificate) string { return chains[0][0].Subject.CommonName }
+
+// suffices reports whether a verified certificate admits requests that have no password.
+func (g *Gate) suffices(chains [][]*x509.Certificate) bool {
+	return len(chains) > 0 && (!g.Users.AuthEnabled() || g.Users.HasUser(userOf(chains)))
+}
+
+// stillValid reports whether a connection may stay open.
+func (g *Gate) stillValid(a *admitted) bool {
+	if len(a.chains) == 0 {
+		return g.Users.AuthEnabled()
+	}
+	return g.checkChains(a.chains) == nil && (!a.asUser.Load() || g.suffices(a.chains))
 }
 
 // checkChains returns an error if a client certificate that was verified in the handshake is no longer valid.
@@ -81,26 +102,44 @@ func (g *Gate) checkChains(chains [][]*x509.Certificate) error {
 	return nil
 }
 
-// admit returns an error unless the client has a valid certificate, or loggedIn returns true.
-func (g *Gate) admit(conn budget.Conn, state *tls.ConnectionState, loggedIn func() (bool, error)) error {
+// admit returns an error unless the client has a valid certificate that suffices, or loggedIn returns true.
+func (g *Gate) admit(ctx context.Context, conn budget.Conn, state *tls.ConnectionState, loggedIn func() (bool, error)) error {
 	if state == nil {
 		return nil
 	}
-	if chains := state.VerifiedChains; len(chains) > 0 {
-		g.track(conn, chains)
-		return g.checkChains(chains)
+	chains := state.VerifiedChains
+	if len(chains) > 0 {
+		if err := g.checkChains(chains); err != nil {
+			g.track(conn, chains, false)
+			return err
+		}
+	}
+	if g.suffices(chains) {
+		g.track(conn, chains, true)
+		return nil
 	}
 	ok, err := loggedIn()
 	switch {
 	case err != nil:
 		return err
 	case ok:
-		g.track(conn, nil)
+		g.track(conn, chains, false)
 		return nil
-	case g.Users.AuthEnabled():
+	case len(chains) == 0 && g.Users.AuthEnabled():
 		return errNoCredentials
+	case len(chains) == 0:
+		return errNoCertificate
 	}
-	return errNoCertificate
+	// The user may have just been added through another member.
+	if err := g.Users.SyncUsers(ctx); err != nil {
+		return err
+	}
+	if !g.suffices(chains) {
+		return status.Errorf(codes.Unauthenticated,
+			"muster: the client certificate is for the user %q, who does not exist; root adds users with `muster user add`", userOf(chains))
+	}
+	g.track(conn, chains, true)
+	return nil
 }
 
 // mayLogIn reports whether a client without a certificate may send a password.
@@ -109,12 +148,19 @@ func (g *Gate) mayLogIn(ctx context.Context) (bool, error) {
 	return err == nil && g.Users.AuthEnabled(), err
 }
 
-func (g *Gate) track(conn budget.Conn, chains [][]*x509.Certificate) {
-	if _, known := g.conns.Load(conn); known || conn == nil {
+// track registers a connection for the checks of Run. See [admitted] for the arguments.
+func (g *Gate) track(conn budget.Conn, chains [][]*x509.Certificate, asUser bool) {
+	if conn == nil {
 		return
 	}
-	if _, known := g.conns.LoadOrStore(conn, &admitted{chains: chains}); !known {
-		conn.AfterClose(func() { g.conns.Delete(conn) })
+	value, known := g.conns.Load(conn)
+	if !known {
+		if value, known = g.conns.LoadOrStore(conn, &admitted{chains: chains}); !known {
+			conn.AfterClose(func() { g.conns.Delete(conn) })
+		}
+	}
+	if a := value.(*admitted); asUser && !a.asUser.Load() {
+		a.asUser.Store(true)
 	}
 }
 
@@ -127,7 +173,7 @@ func (g *Gate) Run(ctx context.Context) {
 	for g != nil && wait.Sleep(ctx, checkInterval) == nil {
 		for conn, value := range g.conns.Range {
 			a := value.(*admitted)
-			valid := len(a.chains) == 0 && g.Users.AuthEnabled() || len(a.chains) > 0 && g.checkChains(a.chains) == nil
+			valid := g.stillValid(a)
 			// A connection is closed only at its second failed check, so that a client that has revoked
 			// its own credentials still gets the response.
 			if !valid && a.failed {
@@ -170,7 +216,7 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	}
 	p, _ := peer.FromContext(ctx)
 	if info, ok := p.AuthInfo.(credentials.TLSInfo); ok {
-		return g.admit(budget.NewClient(p.LocalAddr, "").Conn, &info.State, loggedIn)
+		return g.admit(ctx, budget.NewClient(p.LocalAddr, "").Conn, &info.State, loggedIn)
 	}
 	if !gateway.IsRelayed(ctx) {
 		return nil
@@ -179,7 +225,7 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if call == nil { // the HTTP request has ended, so its credentials are unknown
 		return status.Error(codes.Canceled, "the client has disconnected")
 	}
-	return g.admit(call.Client().Conn, call.TLS(), loggedIn)
+	return g.admit(ctx, call.Client().Conn, call.TLS(), loggedIn)
 }
 
 // Builtin returns a handler that passes admitted requests on to the server's own routes.
@@ -208,7 +254,7 @@ func (g *Gate) Admit(w http.ResponseWriter, r *http.Request) bool {
 }
 
 func (g *Gate) admitRequest(w http.ResponseWriter, r *http.Request, loggedIn func() (bool, error)) bool {
-	err := g.admit(budget.HTTPClient(r).Conn, r.TLS, loggedIn)
+	err := g.admit(r.Context(), budget.HTTPClient(r).Conn, r.TLS, loggedIn)
 	if err != nil {
 		g.Refuse(w, status.Convert(err))
 	}
