@@ -83,6 +83,7 @@ func wantReason(t *testing.T, m *mustertest.Member, text string) {
 func forEachSecurity(t *testing.T, test func(*testing.T, muster.Config)) {
 	for name, cfg := range map[string]muster.Config{
 		"plain":         {},
+		"token":         {Token: muster.NewToken(0)},
 		"token and TLS": {JoinToken: "0123456789abcdef", PeerTLS: muster.PeerTLS{Auto: true}},
 	} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, cfg) }) })
