@@ -87,6 +87,10 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	keyring := trust.NewKeyring(token, s.cfg.CertificateTTL)
 	var stored trust.Stored
 	found, err := s.disk.Dir.LoadKeyring(&stored)
+	if s.state.Stage == wire.Removed && stored.Key != nil {
+		// The member has crashed before it cleared the file. Start returns ErrRemoved even if this fails.
+		_ = s.disk.Dir.ClearKeyring()
+	}
 	if found && s.state.Stage == wire.InCluster && stored.Cluster == s.state.ClusterID {
 		err = keyring.Load(stored)
 	}
@@ -96,7 +100,7 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	case err != nil:
 		return nil, fmt.Errorf("read the keyring: %w", err)
 	}
-	if s.state.TokenOnly() || keyring.Version() > 0 {
+	if s.state.TokenOnly() {
 		keyring.SetExclusive()
 	}
 	// A member may find the authority in its own log. Any other node needs the token.

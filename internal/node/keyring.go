@@ -27,17 +27,17 @@ const keyringInterval = time.Second
 // valid, until the node ends.
 func (n *Node) followKeyring() {
 	for n.ctx.Err() == nil {
-		seen, exclusive := n.live.view.Load(), n.cfg.Keyring.Exclusive()
+		seen := n.live.view.Load()
 		_ = n.adoptKeyring(seen) // Why reports the error
 		n.tr.CloseOutdated()
 		ctx, cancel := context.WithTimeout(n.ctx, keyringInterval)
 		_ = n.wait(ctx, func(v *member.View) bool {
-			return v.Membership.KeyringVersion != seen.Membership.KeyringVersion || v.TokenOnly != exclusive
+			return v.Membership.KeyringVersion != seen.Membership.KeyringVersion || v.TokenOnly != seen.TokenOnly
 		})
 		cancel()
 	}
 	if errors.Is(context.Cause(n.ctx), member.ErrRemoved) {
-		// The disk of a removed member may be given away. If this write fails, nothing else is lost.
+		// A removed member has no use for the cluster key. If this write fails, the next start repeats it.
 		_ = n.cfg.Dir.ClearKeyring()
 	}
 }
@@ -62,7 +62,7 @@ func (n *Node) createAuthority() {
 		done := n.tryCreateAuthority(ctx)
 		cancel()
 		pause := n.cfg.Heartbeat
-		if !n.cfg.Keyring.Exclusive() {
+		if !n.cfg.Keyring.Exclusive() || n.keyringWaits.Load() != nil {
 			pause = n.electionTimeout()
 		}
 		if done || wait.Sleep(n.ctx, pause) != nil {
@@ -79,7 +79,7 @@ func (n *Node) tryCreateAuthority(ctx context.Context) (done bool) {
 	}
 	v := n.live.view.Load()
 	if v.Membership.KeyringVersion > 0 {
-		// This member lacks the feature if an earlier leader failed while it required it.
+		// This member may not have recorded the feature yet, if a leader failed during the move.
 		if n.recordFeature(ctx, v.Status.Self, wire.FeatureToken) != nil {
 			return false
 		}
@@ -91,17 +91,26 @@ func (n *Node) tryCreateAuthority(ctx context.Context) (done bool) {
 		n.keyringWaits.Store(nil)
 		return true
 	}
-	if !keyring.Exclusive() {
+	var err error
+	switch leads := ledTerm(v) > 0; {
+	case !keyring.Exclusive():
 		// A member that records the feature refuses all others that lack its token. So each must
 		// first have proved that it has the same one.
-		err := forEachMember(ctx, v, n.checkToken)
-		if err == nil && ledTerm(v) > 0 {
+		if err = forEachMember(ctx, v, n.checkToken); err == nil && leads {
 			err = n.Require(ctx, wire.FeatureToken)
 		}
-		if err != nil {
-			n.keyringWaits.Store(new(diagnose.TokenPending(joinErrors(err))))
-			return false
-		}
+	case leads:
+		// This node may have joined during the move. The authority would make the other members
+		// refuse those without the token. A member that is down is ignored, so that a new cluster
+		// gets its authority even if a founder has failed.
+		err = forEachMember(ctx, v, n.checkNotTokenless)
+	}
+	if err != nil {
+		n.keyringWaits.Store(new(diagnose.TokenPending(joinErrors(err))))
+		return false
+	}
+	if keyring.Exclusive() {
+		n.keyringWaits.Store(nil)
 	}
 	if ledTerm(v) > 0 {
 		// If two leaders try this, the second change is refused.
@@ -130,10 +139,18 @@ func (n *Node) checkToken(ctx context.Context, m cluster.Member) error {
 	return nil
 }
 
+// checkNotTokenless returns an error if member m responds, and runs without a token.
+func (n *Node) checkNotTokenless(ctx context.Context, m cluster.Member) error {
+	if _, err := n.featuresOf(ctx, m); transport.PeerLacksToken(err) {
+		return fmt.Errorf("member %s runs without a token", m.Name)
+	}
+	return nil
+}
+
 // whyToken returns the reasons about the token.
 func (n *Node) whyToken() []event.Reason {
 	keyring := n.cfg.Keyring
-	if r := n.keyringWaits.Load(); r != nil && (r.Code != event.CodeTokenPending || !keyring.Exclusive()) {
+	if r := n.keyringWaits.Load(); r != nil && (r.Code != event.CodeTokenPending || keyring.Version() == 0) {
 		return []event.Reason{*r}
 	}
 	if keyring != nil && keyring.Verdict(keyring.Own().ID()) == trust.Unknown {

@@ -102,7 +102,8 @@ func (c *tokenCluster) revoke(token string) {
 
 func (c *tokenCluster) awaitWhy(name, code string, words ...string) {
 	c.t.Helper()
-	c.Until(c.t.Context(), fmt.Sprintf("%s reports %s with %q", name, code, words), func() bool { return why(c.Member(name), code, words...) })
+	state := fmt.Sprintf("%s reports %s with %q", name, code, words)
+	c.Until(c.t.Context(), state, func() bool { return why(c.Member(name), code, words...) })
 }
 
 // takeTraffic returns what the nodes have sent since the last call.
@@ -359,12 +360,25 @@ func TestRemovedMemberIsShutOut(t *testing.T) {
 		n4 := c.Join(ctx, "n4")
 		c.sync()
 		keyring := filepath.Join(c.Dir("n4"), "keyring")
+		secrets, err := os.ReadFile(keyring)
+		c.must(err)
 		disk := c.Backup("n4")
 		c.must(c.Member("n1").Remove(ctx, id(n4)))
 		waitStopped(t, n4)
 		if b, err := os.ReadFile(keyring); err != nil || bytes.Contains(b, []byte("key")) {
 			t.Errorf("the keyring of the removed member: %s, %v", b, err)
 		}
+
+		// The member may crash after it has recorded its removal, and before it clears the file.
+		c.Crash("n4")
+		c.must(os.WriteFile(keyring, secrets, 0o600))
+		if _, err := c.TryStart("n4"); !errors.Is(err, muster.ErrRemoved) {
+			t.Fatalf("the start of the removed member: %v", err)
+		}
+		if b, err := os.ReadFile(keyring); err != nil || bytes.Contains(b, []byte("key")) {
+			t.Errorf("the keyring after another start: %d bytes, %v", len(b), err)
+		}
+
 		c.Restore("n4", disk)
 		c.Start("n4")
 		waitStopped(t, c.Member("n4"))
@@ -436,6 +450,76 @@ func TestRunningClusterMovesToTheToken(t *testing.T) {
 	}
 }
 
+// A node that joins during the move refuses nodes without the token from its start. As the leader,
+// it must not make the other members do so before all have the token.
+func TestNewMemberDoesNotEndTheMoveEarly(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := newTokenCluster(t)
+		c.tokens = map[string]string{"n1": "", "n2": "", "n3": ""}
+		c.Start()
+		c.Ready(ctx)
+		for _, name := range []string{"n1", "n2"} {
+			c.tokens[name] = c.token
+			c.Restart(name)
+			c.Ready(ctx)
+		}
+		c.must(c.Leader(ctx).Transfer(ctx, id(c.Member("n1"))))
+		c.Wipe("n2")
+		c.Start("n2")
+		c.Until(ctx, "the new n2 leads", func() bool { return c.Member("n1").Transfer(within(t, time.Second), id(c.Member("n2"))) == nil })
+		time.Sleep(10 * time.Second)
+		if trust := c.Member("n1").Authority().Trust(); trust.Exclusive || len(trust.Authorities) > 0 {
+			t.Fatal("n1 refuses n3, which has no token yet")
+		}
+		c.awaitWhy("n2", "token_pending", "n3 runs without a token")
+		c.tokens["n3"] = c.token
+		c.Restart("n3")
+		c.Until(ctx, "n3 has the authority", func() bool { return len(c.Member("n3").Authority().Trust().Authorities) > 0 })
+		c.sync()
+	})
+}
+
+// The first token is revoked after a member has missed a whole rotation, and then the quorum is lost.
+func TestMembersWithNothingInCommonMeetWithANewToken(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := startTokenCluster(t)
+		c.Crash("n3")
+		c.must(c.Leader(ctx).Authority().Rotate(ctx))
+		c.must(c.Leader(ctx).Authority().Retire(ctx))
+		c.revoke(c.token)
+		c.sync()
+		c.Crash("n2")
+		c.Start("n3")
+		c.awaitWhy("n3", "tls_token", "revoked")
+		c.token = muster.NewToken(0)
+		c.Restart("n1", "n3")
+		c.must(c.Leader(ctx).Authority().AddToken(ctx, c.token))
+		c.Start("n2")
+		c.sync()
+	})
+}
+
+// The token expires soon after the nodes have started. They then get a new one.
+func TestTokenExpiresDuringTheFounding(t *testing.T) {
+	for early := time.Millisecond; early < 2*time.Second; early *= 10 {
+		subtestInVirtualTime(t, early.String(), func(t *testing.T) {
+			c := newTokenCluster(t)
+			c.token = muster.NewToken(5 * time.Second)
+			info, err := muster.ParseToken(c.token)
+			c.must(err)
+			time.Sleep(time.Until(info.Expires) - early)
+			c.Start()
+			time.Sleep(10 * time.Second)
+			c.token = muster.NewToken(0)
+			c.Restart(c.Running()...)
+			c.must(c.Leader(t.Context()).Authority().AddToken(within(t, mustertest.Patience), c.token))
+			c.sync()
+		})
+	}
+}
+
 func TestMemberWithAnUnknownToken(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := startTokenCluster(t)
@@ -491,6 +575,11 @@ func TestOnlyMemberLosesItsKeyring(t *testing.T) {
 		c.must(os.Remove(filepath.Join(c.Dir("n1"), "keyring")))
 		c.Start("n1")
 		c.awaitWhy("n1", "token_unknown", "keyring")
+		admin, err := muster.TokenTLS(c.token)
+		c.must(err)
+		if _, err := handshake(t, c.Member("n1").Authority(), admin); err == nil || !strings.Contains(err.Error(), "was revoked") {
+			t.Errorf("an administrator with the revoked token: %v", err)
+		}
 		c.token = valid
 		c.Restart("n1")
 		c.sync()

@@ -41,10 +41,14 @@ func TokenOnly(ctx context.Context) context.Context { return context.WithValue(c
 // errNoToken is the reason for which a node with a token refuses one without.
 var errNoToken = ownRefusal(wire.RefusedTLSToken, "it has no token, and this node requires one")
 
-// tokenRequired is what a node without a token is told.
+// PeerLacksToken reports whether a call has failed because the peer runs without any token.
+func PeerLacksToken(err error) bool { return errors.Is(err, errNoToken) }
+
+// tokenRequired is the refusal that is sent to a node without a token.
 var tokenRequired = &wire.Refusal{Code: wire.RefusedTLSToken, Reason: "it requires a token, and this node has none"}
 
-// withoutTLS returns the network below the TLS of Config.Network, and the port of that TLS or nil.
+// withoutTLS returns Config.Network without its TLS layer, and the settings of that layer. The
+// settings are nil if there is no such layer.
 func (t *Transport) withoutTLS() (Network, *certs.Port) {
 	if n, ok := t.cfg.Network.(secureNetwork); ok {
 		return n.Network, &n.port
@@ -187,8 +191,8 @@ type replayConn struct {
 
 func (c replayConn) Read(p []byte) (int, error) { return c.r.Read(p) }
 
-// explainToken is [tlsConn.explain] for the errors that have another cause if this node uses a
-// token. It returns nil for other errors.
+// explainToken is like [tlsConn.explain]. It handles the errors whose cause is different if this
+// node uses a token, and returns nil for all others.
 func (c *tlsConn) explainToken(err error) error {
 	notTLS, plain := errors.AsType[tls.RecordHeaderError](err)
 	invalid, unverified := errors.AsType[*tls.CertificateVerificationError](err)
@@ -210,7 +214,8 @@ func (c *tlsConn) explainToken(err error) error {
 				"by this node's clock the certificate is not valid", issued))
 		}
 	case op != nil && op.Op == "remote error" && op.Err.Error() == alertExpired.Error():
-		return &wire.Refusal{Code: wire.RefusedTLSClock, Reason: "by its clock, the certificate that this node has just renewed is not valid"}
+		const reason = "by its clock, the certificate that this node has just renewed is not valid"
+		return &wire.Refusal{Code: wire.RefusedTLSClock, Reason: reason}
 	}
 	return nil
 }

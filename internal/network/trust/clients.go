@@ -78,8 +78,8 @@ func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificat
 	return t
 }
 
-// chain returns the certificates followed, during a rotation, by the one with which the previous
-// authority has signed the newest.
+// chain returns certs. During a rotation it appends the certificate of the newest authority that
+// the previous authority has signed.
 func (c *keys) chain(certs ...[]byte) [][]byte {
 	if cross := c.record.Authorities[0].Cross; cross != nil {
 		return append(certs, cross)
@@ -99,7 +99,8 @@ func (k *Keyring) Trusts(root *x509.Certificate) bool {
 // record.
 func (k *Keyring) IssueClient(user string, key crypto.PublicKey, ttl time.Duration) (chain []byte, err error) {
 	c, now := k.current.Load(), time.Now()
-	der, err := c.authorities()[0].clients.sign(leafTemplate(user, now.Add(-clientBackdating), now.Add(ttl), x509.ExtKeyUsageClientAuth), key)
+	template := leafTemplate(user, now.Add(-clientBackdating), now.Add(ttl), x509.ExtKeyUsageClientAuth)
+	der, err := c.authorities()[0].clients.sign(template, key)
 	if err != nil {
 		return nil, err
 	}

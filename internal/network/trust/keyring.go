@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,6 +21,7 @@ type Keyring struct {
 
 	exclusive atomic.Bool
 	upToDate  atomic.Bool
+	revoked   atomic.Bool // a record that the node can't open has revoked its token
 	current   atomic.Pointer[keys]
 	adopting  sync.Mutex // held while current is replaced and saved
 }
@@ -111,6 +113,9 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 		s.Key = have.Key
 	}
 	r, key, err := openRecord(s.Sealed, s.Key, k.own)
+	if errors.Is(err, errRevoked) {
+		k.revoked.Store(true)
+	}
 	if err != nil {
 		return err
 	}
@@ -121,6 +126,7 @@ func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	}
 	// The record is committed, so it may take effect before it is saved. A revocation then doesn't
 	// wait for a full disk.
+	k.SetExclusive() // a cluster with an authority has finished its move to the token
 	k.current.Store(next)
 	return save(s)
 }
@@ -131,8 +137,9 @@ func (k *Keyring) Version() uint64 { return k.current.Load().stored.Version }
 // First returns the sealed first record of a cluster, with a new authority and the node's token.
 func (k *Keyring) First() string {
 	key := make(secret, 32)
-	_, _ = rand.Read(key)                                      // never fails
-	return newRecord(k.own, time.Now()).seal(key, startOfTime) // the founders need the token even if it has just expired
+	_, _ = rand.Read(key) // never fails
+	// The other founders must be able to open the record even if the token has just expired.
+	return newRecord(k.own, time.Now()).seal(key, startOfTime)
 }
 
 // Edit calls edit with a copy of the record, which must exist. It returns the sealed result and
@@ -149,7 +156,7 @@ func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed str
 // SetExclusive makes the node refuse, from now on, all connections without an issuer.
 func (k *Keyring) SetExclusive() { k.exclusive.Store(true) }
 
-// Exclusive reports whether [Keyring.SetExclusive] was called.
+// Exclusive reports whether the keyring has a record, or [Keyring.SetExclusive] was called.
 func (k *Keyring) Exclusive() bool { return k.exclusive.Load() }
 
 // SetUpToDate records that the node has had the cluster's newest record since it started.
@@ -180,6 +187,9 @@ func (k *Keyring) Verdict(id string) Verdict { return k.verdict(k.current.Load()
 // if the record lacks it.
 func (k *Keyring) verdict(c *keys, id string, trustOwn bool) Verdict {
 	now := time.Now()
+	if k.revoked.Load() && id == k.own.ID() {
+		return Revoked
+	}
 	if t := c.record.token(id); t != nil {
 		return t.verdict(now)
 	}
@@ -203,7 +213,7 @@ func (c *keys) issuer(id string) *issuer {
 	return nil
 }
 
-// Trust returns what is public of the keyring.
+// Trust returns the public part of the keyring.
 func (k *Keyring) Trust() pki.Trust {
 	c := k.current.Load()
 	out := pki.Trust{Exclusive: k.Exclusive()}
@@ -221,9 +231,12 @@ func (c *keys) authorities() []issuer { return c.issuers[:len(c.record.Authoriti
 // maxIssued limits the cache of certificates.
 const maxIssued = 256
 
-// certificate returns the node's certificate for a key of the cache. It calls issue for a new one
-// once a third of the old one's time has passed, or if the clock was set back.
-func (k *Keyring) certificate(c *keys, issuerID, subject string, issue func(now time.Time) (tls.Certificate, error)) (tls.Certificate, error) {
+// issueFunc creates a certificate whose lifetime begins at now.
+type issueFunc func(now time.Time) (tls.Certificate, error)
+
+// certificate returns the cached certificate for an issuer and a subject. It calls issue if there
+// is none, if a third of its lifetime has passed, or if the clock was set back.
+func (k *Keyring) certificate(c *keys, issuerID, subject string, issue issueFunc) (tls.Certificate, error) {
 	now := time.Now().Round(0) // certificates expire by the wall clock, which also runs while a machine sleeps
 	key := [2]string{issuerID, subject}
 	c.mu.Lock()

@@ -112,8 +112,8 @@ func (r *Record) AddToken(t Token, now time.Time) (bool, error) {
 		}
 		return false, nil
 	}
-	// A revoked token that has not expired stays in the record for good. Otherwise a member that
-	// is still configured with it would take it for a new token.
+	// A revoked token stays in the record until it expires. Otherwise a member that is still
+	// configured with it would accept it again.
 	var kept []knownToken
 	valid, old := 0, 0
 	for _, known := range slices.Backward(r.Tokens) {
@@ -188,13 +188,18 @@ func (r *Record) HasLastingToken() bool {
 type sealedRecord struct {
 	Keys   map[string][]byte `json:"keys"`   // the cluster key, encrypted with each token; by the token's ID
 	Record []byte            `json:"record"` // in JSON, encrypted with the cluster key
+	// Revoked has the IDs of the revoked tokens, so that a member that has lost the cluster key
+	// still refuses its own token.
+	Revoked []string `json:"revoked,omitempty"`
 }
 
 // seal returns r in the form in which it is replicated.
 func (r *Record) seal(key secret, now time.Time) string {
 	s := sealedRecord{Keys: map[string][]byte{}, Record: key.encrypt(must(json.Marshal(r)))}
 	for _, t := range r.Tokens {
-		if t.verdict(now) == Valid {
+		if t.Revoked {
+			s.Revoked = append(s.Revoked, t.ID)
+		} else if t.verdict(now) == Valid {
 			s.Keys[t.ID] = t.Secret.encrypt(key)
 		}
 	}
@@ -203,6 +208,9 @@ func (r *Record) seal(key secret, now time.Time) string {
 
 // errLocked means that neither the cluster key nor the token of a node opens a record.
 var errLocked = errors.New("neither this node's token nor its data directory has the key to the cluster's authority")
+
+// errRevoked is the errLocked of a node whose token was revoked.
+var errRevoked = fmt.Errorf("%w: the token was revoked", errLocked)
 
 // openRecord is the inverse of [Record.seal]. It uses key if that is the cluster key, and
 // otherwise the token. It also returns the cluster key.
@@ -216,6 +224,9 @@ func openRecord(sealed string, key secret, t Token) (*Record, secret, error) {
 		if key, err = t.secret.decrypt(s.Keys[t.ID()]); err == nil {
 			plain, err = key.decrypt(s.Record)
 		}
+	}
+	if err != nil && slices.Contains(s.Revoked, t.ID()) {
+		return nil, nil, errRevoked
 	}
 	if err != nil {
 		return nil, nil, errLocked
