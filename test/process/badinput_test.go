@@ -115,14 +115,15 @@ func TestDataDirectoryRefused(t *testing.T) {
 	other.dir = m.dir
 	refused(t, other, exitData, m.dir, "n1")
 
+	// Unrelated files are accepted, unless they have a name that muster needs.
 	foreign := newMember(t, "n3", "--single")
 	if err := os.MkdirAll(foreign.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(foreign.dir, "letter.txt"), []byte("dear"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(foreign.dir, "log"), []byte("dear"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, foreign, exitData, foreign.dir, "letter.txt")
+	refused(t, foreign, exitData, foreign.dir, "rename it")
 
 	m.start()
 	ready(t, m)

@@ -80,7 +80,7 @@ func TestInitialClusterStateIsIgnored(t *testing.T) {
 			_, stillListed := s.Member(old.Self.ID)
 			return err == nil && !stillListed && len(s.Members) == len(ms)
 		})
-		voters(t, ms[3], 3)
+		voters(t, ms[3], len(ms)) // with etcd's flags, all members vote
 	}
 }
 
