@@ -159,7 +159,8 @@ func (a *app) tokenRevokeCommand() *cobra.Command {
 		Short: "Make the cluster refuse a token for good",
 		Long: "Make the cluster refuse a token for good. `muster token list` shows the IDs.\n\n" +
 			"Members that have joined with the token stay, and client certificates that were issued with\n" +
-			"it stay valid. `muster remove` ends the former; `muster cert rotate` and `retire` the latter.",
+			"it stay valid. To remove a member, run `muster remove`. To invalidate the certificates, run\n" +
+			"`muster cert rotate` and then `muster cert retire`.",
 		Args: wantArgs(1, 1),
 	}
 	force := cmd.Flags().Bool("force", false, "revoke the token of this command even if it is the last valid one")

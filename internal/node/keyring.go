@@ -26,9 +26,16 @@ const keyringInterval = time.Second
 // followKeyring adopts each new record of the cluster, and closes the connections that are no longer
 // valid, until the node ends.
 func (n *Node) followKeyring() {
+	own, warned := n.cfg.Keyring.Own().ID(), false
 	for n.ctx.Err() == nil {
 		seen := n.live.view.Load()
 		_ = n.adoptKeyring(seen) // Why reports the error
+		// This is no reason for Why: it is the normal state of a member that has joined with a short-lived token.
+		if v := n.cfg.Keyring.Verdict(own); !warned && seen.InCluster() && (v == trust.Expired || v == trust.Revoked) {
+			warned = true
+			n.log.Warn("this member's token is no longer valid; the member keeps running, but needs a valid token to join again "+
+				"after losing its disk", "token_id", own, "state", string(v))
+		}
 		n.tr.CloseOutdated()
 		ctx, cancel := context.WithTimeout(n.ctx, keyringInterval)
 		_ = n.wait(ctx, func(v *member.View) bool {
@@ -180,9 +187,14 @@ func (n *Node) SyncKeyring(ctx context.Context) error {
 // EditKeyring changes the cluster's record with edit, which may be called several times. An error
 // of edit is returned as a refusal. why is logged if the record has changed.
 func (n *Node) EditKeyring(ctx context.Context, why string, edit func(*trust.Record) (changed bool, err error)) error {
+	var refusal error // of the last attempt
+	var tried uint64  // the version of that attempt
 	for {
 		if err := n.SyncKeyring(ctx); err != nil {
 			return err
+		}
+		if n.cfg.Keyring.Version() < tried {
+			return refusal // the cause was not another change
 		}
 		sealed, version, err := n.cfg.Keyring.Edit(edit)
 		if err != nil {
@@ -193,7 +205,8 @@ func (n *Node) EditKeyring(ctx context.Context, why string, edit func(*trust.Rec
 		}
 		_, err = n.Change(ctx, wire.Change{Keyring: &wire.KeyringUpdate{Version: version, Sealed: sealed}, Why: why})
 		if errors.Is(err, ErrRefused) {
-			continue // another change came first
+			refusal, tried = err, version
+			continue // another change may have come first
 		}
 		if err == nil {
 			n.log.Info(why)

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -518,6 +519,26 @@ func TestTokenExpiresDuringTheFounding(t *testing.T) {
 			c.sync()
 		})
 	}
+}
+
+func TestMemberWarnsOnceThatItsTokenWasRevoked(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var log bytes.Buffer
+		c := newTokenCluster(t)
+		c.more = func(name string, cfg *muster.Config) {
+			if name == "n1" {
+				cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			}
+		}
+		c.Start()
+		c.sync()
+		c.revoke(c.token)
+		time.Sleep(5 * time.Second)
+		c.Crash("n1")
+		if n := strings.Count(log.String(), "token is no longer valid"); n != 1 {
+			t.Errorf("%d warnings in:\n%s", n, &log)
+		}
+	})
 }
 
 func TestMemberWithAnUnknownToken(t *testing.T) {
