@@ -34,12 +34,14 @@ create a new cluster from it.`,
 }
 
 func (a *app) snapshotSaveCommand() *cobra.Command {
-	return a.serverCommand(&cobra.Command{
+	var overwrite bool
+	cmd := a.serverCommand(&cobra.Command{
 		Use:   "save FILE",
 		Short: "Save a snapshot of a running member to a new file",
-		Long: `Save a snapshot of a running member to FILE, which must not exist. The snapshot has
-all writes that this member has applied, so use a member that is up to date. The data
-is written to FILE.part first, and renamed when it is complete and verified.
+		Long: `Save a snapshot of a running member to FILE. The snapshot has all writes that this
+member has applied, so use a member that is up to date. The data is written to
+FILE.part first, and renamed when it is complete and verified. A FILE that exists and
+is not empty is replaced only with --overwrite.
 
 If FILE ends in .gz, .zst, .zip, .tar, .tar.gz or .tar.zst, it gets that format. If FILE
 is -, the plain snapshot goes to standard output; keep it only if the exit code is 0.
@@ -51,6 +53,8 @@ of all keys and values.`,
 		start, file, save := time.Now(), args[0], a.saveSnapshot
 		if file == "-" {
 			save, s.Writer = a.streamSnapshot, a.err
+		} else if err := checkSnapshotName(file, overwrite); err != nil {
+			return err
 		}
 		n, err := save(context.WithoutCancel(ctx), s, file) // --timeout limits only the time to connect
 		if err != nil {
@@ -61,19 +65,31 @@ of all keys and values.`,
 				describeFile(file, "to standard output"), event.Bytes(n), time.Since(start).Round(time.Millisecond))
 		})
 	})
+	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace FILE if it exists, once the new snapshot is complete and verified")
+	return cmd
+}
+
+// checkSnapshotName returns an error if a snapshot may not be saved as file. An empty file, as from
+// mktemp, may always be replaced.
+func checkSnapshotName(file string, overwrite bool) error {
+	switch info, err := os.Lstat(file); {
+	case file == "":
+		return exit.Usagef("the name of the file is empty")
+	case err != nil: // creating the file reports any other error than a missing file
+		return nil
+	case !info.Mode().IsRegular():
+		return exit.Usagef("%s exists already, and is not a regular file; choose another name, or - for standard output", file)
+	case info.Size() > 0 && !overwrite:
+		return exit.Usagef("%s exists already; choose another name, or add --overwrite", file)
+	}
+	return nil
 }
 
 // unsupportedExtensions lists the extensions of compressed formats that muster doesn't write.
 var unsupportedExtensions = []string{".7z", ".br", ".bz2", ".lz4", ".lzma", ".tbz2", ".txz", ".xz"}
 
-// saveSnapshot saves a snapshot to a new file, and returns the size of the file.
+// saveSnapshot saves a snapshot to a file, and returns the size of the file.
 func (a *app) saveSnapshot(ctx context.Context, s *session, file string) (n int64, err error) {
-	if file == "" {
-		return 0, exit.Usagef("the name of the file is empty")
-	}
-	if _, err := os.Lstat(file); err == nil {
-		return 0, exit.Usagef("%s exists already; choose another name", file)
-	}
 	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
 		printf(a.err, "warning: muster doesn't write the format %s, so the file is not compressed; use .gz or .zst\n", ext)
 	}
