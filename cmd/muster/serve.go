@@ -110,7 +110,12 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	}
 	go manager.KeepAlive(ctx, aliveness(responds, func() { tryWrite(cfg.Node.DataDir) }))
 	start := etcddata.Start{Node: &cfg.Node, EtcdFlags: flags.EtcdFlags, WALDir: flags.EtcdWALDir, Log: log}
-	if err := etcddata.Prepare(ctx, start); err != nil {
+	switch err := cancelOnSignal(ctx, signals, func(ctx context.Context) error { return etcddata.Prepare(ctx, start) }); {
+	case errors.Is(err, errSignal):
+		log.Info("stopped before the node has started; the next start repeats an unfinished import")
+		_ = manager.Stopping("stopped before the node has started")
+		return nil
+	case err != nil:
 		_ = manager.Stopping(err.Error())
 		return err
 	}

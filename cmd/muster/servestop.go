@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -54,6 +55,28 @@ func (a *app) stopSignals(late func()) (signals <-chan struct{}, ignore func()) 
 		}
 	}()
 	return out, func() { signal.Stop(in); close(done) }
+}
+
+// errSignal is the result of a step of the start during which a signal arrived.
+var errSignal = errors.New("stopped by a signal")
+
+// cancelOnSignal calls run with a context that a signal cancels, and waits for run to return. After
+// a signal the result is errSignal, unless run has failed for another reason.
+func cancelOnSignal(ctx context.Context, signals <-chan struct{}, run func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- run(ctx) }()
+	select {
+	case err := <-done:
+		return err
+	case <-signals:
+		cancel()
+	}
+	if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
+		return err
+	}
+	return errSignal
 }
 
 // exitLate ends a process that has not stopped in time, and prints why. srv is nil if the
