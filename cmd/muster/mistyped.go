@@ -20,6 +20,19 @@ var harmless = []string{
 	"save", "serve", "status", "timetolive", "version", "watch", "why",
 }
 
+// etcdctlCommands says what to use in place of each command of etcdctl that muster lacks. Like a
+// suggestion, it names only harmless commands.
+var etcdctlCommands = map[string]string{
+	"check":       "etcdctl's command works with muster",
+	"defrag":      "muster frees the space after a compaction by itself",
+	"downgrade":   "to go back to etcd, run `muster snapshot save`, and restore the file with etcdutl",
+	"elect":       "etcdctl's command works with muster",
+	"endpoint":    "`muster status` shows all members, and `muster healthcheck` checks the local one",
+	"make-mirror": "etcdctl's command works with muster; to keep the revisions, see `muster help migrate`",
+	"member":      "`muster members` lists the members; to add one, see `muster help serve`",
+	"move-leader": "see `muster help transfer`",
+}
+
 // checkCommand returns an error if args name an unknown command or help topic, or a group of
 // commands without one of them. Package cobra would print the help in these cases, and report
 // success. checkCommand also returns the last command that it has recognised.
@@ -69,17 +82,24 @@ func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && !cmd.Runn
 // unknownCommand returns the error for a name that is no command of parent.
 func unknownCommand(parent *cobra.Command, name string) error {
 	err := fmt.Errorf("unknown command %q for %q", name, parent.CommandPath())
-	var candidates []string
+	if instead, ok := etcdctlCommands[name]; ok && !parent.HasParent() {
+		return fmt.Errorf("%w; %s", err, instead)
+	}
+	var all, candidates []string
 	for _, sub := range parent.Commands() {
-		if !sub.Hidden && (isGroup(sub) || slices.Contains(harmless, sub.Name())) {
+		if sub.Hidden {
+			continue
+		}
+		all = append(all, sub.Name())
+		if isGroup(sub) || slices.Contains(harmless, sub.Name()) {
 			candidates = append(candidates, sub.Name())
 		}
 	}
-	similar := config.Closest(strings.ToLower(name), candidates)
+	similar := config.Closest(strings.ToLower(name), all)
 	if i := slices.IndexFunc(candidates, func(c string) bool { return name != "" && strings.HasPrefix(c, name) }); i >= 0 {
 		similar = candidates[i]
 	}
-	if similar != "" {
+	if slices.Contains(candidates, similar) {
 		return fmt.Errorf("%w; did you mean `%s %s`?", err, parent.CommandPath(), similar)
 	}
 	return err

@@ -74,6 +74,24 @@ func TestOnlyHarmlessCommandsAreSuggested(t *testing.T) {
 	}
 }
 
+func TestCommandsOfEtcdctlNameTheirReplacement(t *testing.T) {
+	for line, want := range map[string]string{
+		"endpoint health --endpoints a:1": "`muster status`",
+		"--endpoints a:1 member list":     "`muster members`",
+		"move-leader 1f":                  "`muster help transfer`",
+		"defrag --cluster":                "by itself",
+	} {
+		if code, _, stderr := runMuster(nil, strings.Fields(line)...); code != exit.Usage || !strings.Contains(stderr, want) {
+			t.Errorf("muster %s: exit %d, want %q\n%s", line, code, want, stderr)
+		}
+	}
+	for _, line := range []string{"lease defrag", "remov"} {
+		if _, _, stderr := runMuster(nil, strings.Fields(line)...); strings.Contains(stderr, ";") {
+			t.Errorf("muster %s has unrelated advice: %s", line, stderr)
+		}
+	}
+}
+
 // fullDisk is a file that can't be written.
 type fullDisk struct{}
 
