@@ -38,9 +38,9 @@ type portCheck struct {
 }
 
 // explainPort returns the error for a call to a seed at addr whose connection ended with err, which may
-// be nil. A client port just waits or hangs up when it is greeted, so explainPort asks it over HTTP. It does
-// that in the background, and later calls get the result. The caller must have called begin.
-func (t *Transport) explainPort(addr string, err error) error {
+// be nil. A client port just waits or hangs up when it is greeted, so explainPort asks it over HTTP. If that
+// takes more than an eighth of DialTimeout, only later calls get the result. The caller must have called begin.
+func (t *Transport) explainPort(ctx context.Context, addr string, err error) error {
 	p := &t.ports
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -60,7 +60,9 @@ func (t *Transport) explainPort(addr string, err error) error {
 	}
 	if time.Since(check.began) >= portCheckInterval {
 		check.began = time.Now()
+		wait, checked := context.WithTimeout(ctx, t.cfg.DialTimeout/8)
 		t.wg.Go(func() {
+			defer checked()
 			result := t.checkPort(addr, otherMode)
 			p.mu.Lock()
 			defer p.mu.Unlock()
@@ -69,6 +71,9 @@ func (t *Transport) explainPort(addr string, err error) error {
 			}
 			check.result = result
 		})
+		p.mu.Unlock()
+		<-wait.Done()
+		p.mu.Lock()
 	}
 	if check.result != nil {
 		return fmt.Errorf("%s: %w", addr, check.result)

@@ -178,7 +178,7 @@ func (t *Transport) Call(ctx context.Context, addr string, to cluster.NodeID, re
 	defer end()
 	c, peer, err := t.connect(ctx, addr, wire.ForControl, to)
 	if to == 0 {
-		err = t.explainPort(addr, err)
+		err = t.explainPort(ctx, addr, err)
 	}
 	if err != nil {
 		return wire.Response{}, peer, err

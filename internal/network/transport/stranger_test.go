@@ -71,6 +71,26 @@ func TestDiallingStrangers(t *testing.T) {
 	asked.Wait()
 }
 
+// The next call to a client port may take a whole DialTimeout, and `muster why` shows the first result until then.
+func TestFirstCallNamesAClientPort(t *testing.T) {
+	addr := serveEach(t, func(c net.Conn) {
+		defer c.Close()
+		method := make([]byte, 4)
+		io.ReadFull(c, method)
+		if string(method) == "GET " {
+			io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\n"+`{"health":"true"}`)
+		} else {
+			io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n")
+		}
+		c.(*net.TCPConn).CloseWrite()
+		io.Copy(io.Discard, c)
+	})
+	tr := start(t, TCP{}, "127.0.0.1:0", &node{id: 1}, func(c *Config) { c.DialTimeout = time.Minute })
+	if _, _, err := tr.Call(t.Context(), addr, 0, wire.Request{Probe: &wire.Probe{}}); !errors.Is(err, errClientPort) {
+		t.Errorf("got %v, want %v", err, errClientPort)
+	}
+}
+
 func serve(t *testing.T, f func(net.Listener)) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
