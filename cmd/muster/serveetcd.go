@@ -102,7 +102,7 @@ func (a *app) serveEtcdCommand() *cobra.Command {
 				return exit.Usagef("%w", result.NoCluster) // before anything creates the data directory
 			}
 			warnings := result.Notes
-			if warning, err := forceNewCluster(cmd.Context(), flags.NodeConfig().DataDir, result.ForceNew); err != nil {
+			if warning, err := forceNewCluster(cmd.Context(), flags.NodeConfig(), result.ForceNew); err != nil {
 				return a.explainVolume(err)
 			} else if warning != "" {
 				warnings = append(warnings, warning)

@@ -17,6 +17,7 @@ func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 	_, err = fs.Stat(filepath.Join(path, identityFile))
 	switch {
 	case isStaging(fs, filepath.Join(path, retiringDir)):
+	case errors.Is(err, os.ErrNotExist) && hasLostIdentity(fs, path):
 	case errors.Is(err, os.ErrNotExist):
 		return false, nil
 	case err != nil:
@@ -33,6 +34,14 @@ func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 		err = fmt.Errorf("move the node's files to %s: %w", filepath.Join(path, name), err)
 	}
 	return err == nil, errors.Join(err, lock.Close())
+}
+
+// hasLostIdentity reports whether a directory without an identity file has the other files of a node.
+// A single file with the name of the state file may be unrelated.
+func hasLostIdentity(fs fsys.FS, path string) bool {
+	_, noState := fs.Stat(filepath.Join(path, stateFile))
+	_, noSnapshots := fs.Stat(filepath.Join(path, snapshotDir))
+	return noState == nil && noSnapshots == nil && !isStaging(fs, filepath.Join(path, assemblyDir))
 }
 
 // retire collects the files in a staging directory, which keeps nodes from starting until it is

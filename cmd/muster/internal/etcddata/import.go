@@ -46,6 +46,9 @@ func Import(ctx context.Context, from, dir string, opt ImportOptions) (muster.Re
 		return muster.Restoration{}, s.explain(err)
 	}
 	defer etcd.Close()
+	if _, err := resumeRecord(dir, opt.Log); err != nil {
+		return muster.Restoration{}, err
+	}
 	if err := checkTarget(from, dir); err != nil {
 		return muster.Restoration{}, err
 	}

@@ -10,6 +10,7 @@
 package etcddata
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -22,6 +23,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/etcd/etcddir"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Start describes the start of a node.
@@ -32,15 +34,13 @@ type Start struct {
 	Log       *slog.Logger
 }
 
-// Prepare makes the node's files agree with the subdirectory member, or returns an error that says
-// what the operator can do. It may change how s.Node finds its cluster. After a crash, the next
-// call continues.
+// Prepare imports the subdirectory member if it has new files of etcd, and moves the node's files away
+// if that subdirectory was replaced or removed. If neither is safe, it returns an error that says what
+// the operator can do. Prepare may change how s.Node finds its cluster. After a crash, the next call
+// continues.
 func Prepare(ctx context.Context, s Start) error {
 	dir := s.Node.DataDir
-	r, err := loadRecord(dir)
-	if err == nil && r.Retiring {
-		err = r.finishRetiring(dir, s.Log)
-	}
+	r, err := resumeRecord(dir, s.Log)
 	if err != nil {
 		return err
 	}
@@ -64,6 +64,15 @@ func Prepare(ctx context.Context, s Start) error {
 	return nil
 }
 
+// KeepsNode reports whether dir has a node, and [Prepare] would let that node start with its data.
+func KeepsNode(dir string) bool {
+	_, hasNode := lastStart(dir)
+	r, recordErr := loadRecord(dir)
+	now, err := inspectMember(dir)
+	return hasNode && recordErr == nil && err == nil && !r.Retiring &&
+		(r.describes(now) || r.Member.Content == nothing && now.Content != etcdFiles)
+}
+
 func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) error {
 	dir := s.Node.DataDir
 	lastStart, hasNode := lastStart(dir)
@@ -78,7 +87,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) erro
 		return s.explain(err)
 	}
 	defer etcd.Close()
-	// Only a restore after the node's last start asks for the node's data to be replaced.
+	// The node's data is replaced only by files that were restored after its last start.
 	isNew := r.Member.Content != etcdFiles || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
 		isNew = now.Created.After(lastStart)
@@ -130,7 +139,8 @@ func (s Start) withoutEtcdFiles(r *record, now memberDir) error {
 			_, err := io.WriteString(w, placeholderText)
 			return err
 		})
-		if err != nil {
+		// The placeholder must be durable before the record: its loss would wipe the member.
+		if err := cmp.Or(err, fsys.SyncDir(fsys.OS, dir)); err != nil {
 			return err
 		}
 	}
@@ -164,7 +174,7 @@ func (s Start) wipe(r *record) error {
 	return nil
 }
 
-// confirm saves the record again if the import has ended since, or if the directory was copied.
+// confirm updates the record if an import has finished, or if the directory was copied.
 func (r *record) confirm(dir string, now memberDir) error {
 	if !r.Importing && !r.copied {
 		return nil
@@ -185,23 +195,27 @@ func replaceNode(dir string, r *record, next record, log *slog.Logger) error {
 		return err
 	}
 	var err error
-	if *r, err = loadRecord(dir); err != nil || !r.Retiring {
-		return err
-	}
-	return r.finishRetiring(dir, log)
+	*r, err = resumeRecord(dir, log)
+	return err
 }
 
-func (r *record) finishRetiring(dir string, log *slog.Logger) error {
+// resumeRecord returns the record in a data directory. If the record says that the files of the
+// previous node have yet to be moved away, resumeRecord first moves them.
+func resumeRecord(dir string, log *slog.Logger) (record, error) {
+	r, err := loadRecord(dir)
+	if err != nil || !r.Retiring {
+		return r, err
+	}
 	name := retiredPrefix + time.Now().UTC().Format("20060102T150405.000Z")
 	moved, err := muster.Retire(dir, name)
 	if err != nil {
-		return err
+		return r, err
 	}
 	if moved {
 		log.Warn("moved this member's previous data away; delete it when you no longer need it", "moved_to", filepath.Join(dir, name))
 	}
 	r.Retiring = false
-	return r.save(dir)
+	return r, r.save(dir)
 }
 
 // lastStart reports whether a data directory has a node, and when that node was last started.
@@ -218,9 +232,6 @@ func lastStart(dir string) (t time.Time, hasNode bool) {
 
 // hasServed reports whether the node in a data directory has become a member since its restore. It
 // returns true if the state can't be read.
-//
-// It doesn't use muster.Inspect, which opens the log: after that, the start of the node can't tell
-// whether the end of the log was damaged.
 func hasServed(dir string) bool {
 	var state struct{ Body struct{ Restored any } }
 	b, err := os.ReadFile(filepath.Join(dir, "state"))

@@ -67,7 +67,7 @@ type record struct {
 	copied bool // see Created
 }
 
-// isReplacedBy reports whether now has other files than the record describes, whatever their content.
+// isReplacedBy reports whether the files of now were created at another time than the recorded ones.
 func (r *record) isReplacedBy(now memberDir) bool {
 	return !r.copied && !r.Member.Created.Equal(now.Created)
 }
