@@ -66,6 +66,7 @@ var refused = map[string]string{
 
 // ownFlags describes the flags of etcd that have an effect, and no equivalent in `muster serve`.
 var ownFlags = map[string]string{
+	"wal-dir":                            "is read when etcd's data is imported; muster keeps its own log in the data directory",
 	"initial-cluster-state":              "`existing` lets a member that was added join without the token",
 	"force-new-cluster":                  "runs `muster recover force-new` before the start, once",
 	"discovery-srv":                      "takes `--initial-cluster` from the SRV records of a domain",
@@ -86,7 +87,7 @@ const forService = "for `--discovery-endpoints`, as in etcd"
 // ignored are the flags that are accepted and have no effect: muster has no such
 // mechanism, or it is always on. [ignoredBools] lists the boolean ones.
 var ignored = strings.Fields(`
-	wal-dir snapshot-count max-snapshots max-wals snapshot-catchup-entries
+	snapshot-count max-snapshots max-wals snapshot-catchup-entries
 	backend-bbolt-freelist-type backend-batch-interval backend-batch-limit
 	raft-read-timeout raft-write-timeout v2-deprecation enable-v2v3
 	discovery-dial-timeout discovery-request-timeout discovery-keepalive-time discovery-keepalive-timeout
