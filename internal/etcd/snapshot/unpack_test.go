@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"archive/zip"
 	"bytes"
+	"compress/bzip2"
 	"errors"
 	"io"
 	"os"
@@ -198,4 +199,22 @@ func TestCopyInTheDataDirectoryDoesNotDisturbARestore(t *testing.T) {
 	}
 	_, err := Restore(t.Context(), bytes.NewReader(packed(t, ".gz", saved)), dir, RestoreOptions{})
 	must(t, err)
+}
+
+// Go has no writer for bzip2, so the program bzip2 has compressed a snapshot of sample.
+func TestBzip2(t *testing.T) {
+	file, err := os.ReadFile("testdata/sample.db.bz2")
+	must(t, err)
+	plain, err := io.ReadAll(bzip2.NewReader(bytes.NewReader(file)))
+	must(t, err)
+	want, err := Restore(t.Context(), bytes.NewReader(plain), t.TempDir(), RestoreOptions{})
+	must(t, err)
+	for name, file := range map[string][]byte{"alone": file, "in tar": tarOf(t, entry{"a.db.bz2", file})} {
+		if got, err := Restore(t.Context(), bytes.NewReader(file), t.TempDir(), RestoreOptions{}); err != nil || got.Backup != want.Backup {
+			t.Errorf("%s: Restore returned the backup %q, %v; want %q", name, got.Backup, err, want.Backup)
+		}
+	}
+	if err := Verify(t.Context(), bytes.NewReader(file[:len(file)-1])); err == nil {
+		t.Error("a file without the end of its checksum was accepted")
+	}
 }
