@@ -65,7 +65,7 @@ func TestAlarmsAreLogged(t *testing.T) {
 			}
 		}
 	}
-	waitFor("etcdctl alarm disarm")
+	waitFor("muster alarm disarm")
 	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -150,7 +150,7 @@ func (w *world) follow(at, prefix string) string {
 			continue
 		}
 		program, args, _ := strings.Cut(m[1], " ")
-		if program == "etcdctl" {
+		if program == "etcdctl" || m[1] == disarm { // muster's commands for etcd's API need a real network too
 			w.etcdctl(at, args)
 			return ""
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-const disarm = "etcdctl alarm disarm"
+const disarm = "muster alarm disarm"
 
 var alarmAdvice = []adviceCase{
 	{"AlarmNoSpace", "n1", overQuota, steps{

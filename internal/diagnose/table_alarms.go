@@ -10,27 +10,27 @@ var (
 	AlarmNoSpace = reason[func(member string) Reason](event.CodeAlarmNoSpace,
 		"no member takes puts: the store of {member} exceeded its quota (alarm NOSPACE)",
 		"delete keys and compact, or restart the members one at a time with a larger --quota-backend-bytes; then "+
-			"run `etcdctl alarm disarm`")
+			"run `muster alarm disarm`")
 	AlarmNoSpaceCorrupt = reason[func(member string) Reason](event.CodeAlarmNoSpace, "",
 		"follow the advice for the alarm CORRUPT first: it refuses deletes, and etcdctl clears all alarms at once")
 	AlarmCorrupt = reason[func(member string) Reason](event.CodeAlarmCorrupt,
 		"no member takes writes: {member} holds other data than the others (alarm CORRUPT)",
 		"make sure that all other voters run; then stop {member}, start it under the same name with "+
-			emptyAndJoin+", wait until it has replaced the old member, and run `etcdctl alarm disarm`")
+			emptyAndJoin+", wait until it has replaced the old member, and run `muster alarm disarm`")
 	AlarmCorruptNeeded = reason[func(member string, id cluster.NodeID) Reason](event.CodeAlarmCorrupt, "",
 		"the quorum needs {member}, so run `muster remove {ID} --below-floor` while it still runs; then start it "+
-			"with "+emptyAndJoin+", and run `etcdctl alarm disarm`")
+			"with "+emptyAndJoin+", and run `muster alarm disarm`")
 	AlarmCorruptLast = reason[func(member string) Reason](event.CodeAlarmCorrupt, "",
-		"{member} is the only voter, so keep its data directory. If its data is right, run `etcdctl alarm "+
+		"{member} is the only voter, so keep its data directory. If its data is right, run `muster alarm "+
 			"disarm`; otherwise restore a snapshot, as `muster restore --help` describes")
 	AlarmCorruptGone = reason[func(member string) Reason](event.CodeAlarmCorrupt,
 		"no member takes writes: the alarm CORRUPT was raised for {member}, which is no longer in the cluster",
-		"check with `etcdctl endpoint hashkv --cluster` that the members agree, then run `etcdctl alarm disarm`")
+		"check with `etcdctl endpoint hashkv --cluster` that the members agree, then run `muster alarm disarm`")
 	AlarmCorruptUnknown = reason[func(clusterName string) Reason](event.CodeAlarmCorrupt,
 		"no member takes writes: the members hold different data, and it is not known which of them is right (alarm CORRUPT)",
 		"compare them with `etcdctl endpoint hashkv --cluster`, stop all members, choose the one whose data you "+
-			"keep, "+forceNew+"; then run `etcdctl alarm disarm`")
+			"keep, "+forceNew+"; then run `muster alarm disarm`")
 	AlarmUnknown = reason[func(member, alarm string) Reason](event.CodeAlarmUnknown,
 		"an alarm that this release doesn't know is raised for {member}: {alarm}",
-		"look it up in the release that raised it; when its cause is gone, run `etcdctl alarm disarm`")
+		"look it up in the release that raised it; when its cause is gone, run `muster alarm disarm`")
 )

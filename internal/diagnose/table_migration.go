@@ -22,5 +22,5 @@ var (
 	MigratedAway = reason[func() Reason](event.CodeMigratedAway,
 		"no member takes writes: a migration to another cluster has stopped them (alarm CORRUPT)",
 		"point the clients at the other cluster; to use this one instead, stop the other, whose later writes are "+
-			"lost, and run `etcdctl alarm disarm`")
+			"lost, and run `muster alarm disarm`")
 )
