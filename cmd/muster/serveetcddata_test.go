@@ -107,7 +107,8 @@ func (m *etcdMember) restore() {
 	}), db.Close())
 	id, one := new(uint64(7)), new(uint64(1))
 	metadata, _ := proto.Marshal(&pb.Metadata{NodeID: id})
-	add, _ := proto.Marshal(&raftpb.ConfChange{NodeId: id, Context: fmt.Appendf(nil, `{"name":%q,"peerURLs":["http://%s"]}`, m.name, m.peer)})
+	self := fmt.Appendf(nil, `{"name":%q,"peerURLs":["http://%s"]}`, m.name, m.peer)
+	add, _ := proto.Marshal(&raftpb.ConfChange{NodeId: id, Context: self})
 	w, err := wal.Create(zap.NewNop(), m.path("member/wal"), metadata)
 	m.check(err)
 	entry := &raftpb.Entry{Term: one, Index: one, Type: raftpb.EntryConfChange.Enum(), Data: add}
