@@ -130,7 +130,8 @@ func mistakes(c *cluster) {
 	if list := m1.ctl("member", "list"); !strings.Contains(list, id+", unstarted, , "+wrong.peerURL()+", , true") {
 		c.Errorf("the list is:\n%s", list)
 	}
-	m1.refuses("Peer URLs already exists", "member", "add", "again", "--learner", "--peer-urls="+wrong.peerURL())
+	// etcd derives the ID from the URL and the time. Within the same second it complains about the ID instead of the URL.
+	m1.refuses("already exist", "member", "add", "again", "--learner", "--peer-urls="+wrong.peerURL())
 	m1.refuses("can only promote a learner member which is in sync with leader", "member", "promote", id)
 	m1.refuses("bad leader transferee", "move-leader", id)
 	m1.refuses("can only promote a learner member", "member", "promote", m1.idOf(m1))
