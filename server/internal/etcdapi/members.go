@@ -178,6 +178,9 @@ func (s *Server) members() []*pb.Member {
 	st := s.cfg.Node.Status()
 	out := make([]*pb.Member, 0, len(st.Members)+len(st.Announced))
 	for _, m := range st.Members {
+		if m.ID == st.Self.ID && m.PeerAddr == "" {
+			m.Member = st.Self // a restored member records its addresses shortly after its first election
+		}
 		out = append(out, &pb.Member{
 			ID:         uint64(m.KnownAs()),
 			Name:       m.Name,

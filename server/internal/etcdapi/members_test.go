@@ -15,6 +15,17 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
+// Scripts add a member right after a restore, and start it with the list that the response has.
+func TestRestoredMemberListsItsAddressAtOnce(t *testing.T) {
+	r := newRig(t)
+	r.node.status.Self = r.node.status.Members[0].Member
+	r.node.status.Members[0].PeerAddr, r.node.status.Members[0].ClientAddr = "", ""
+	got, err := r.client(t).MemberList(testContext(t))
+	if err != nil || !slices.Equal(got.Members[0].PeerURLs, []string{"http://h1:2380"}) || len(got.Members[0].ClientURLs) != 1 {
+		t.Fatalf("%v, %v", got, err)
+	}
+}
+
 func TestMemberList(t *testing.T) {
 	r := newRig(t)
 	got, err := r.client(t).MemberList(testContext(t))
