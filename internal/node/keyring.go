@@ -169,6 +169,11 @@ func (n *Node) whyToken() []event.Reason {
 // SyncKeyring waits until the cluster has an authority, and the keyring has every change that was
 // committed before the call.
 func (n *Node) SyncKeyring(ctx context.Context) error {
+	// A script asks for its first certificate as soon as it has started the nodes. If the cluster is not
+	// founded by then, ReadIndex returns the error.
+	founding, cancel := context.WithTimeout(ctx, 2*n.electionTimeout())
+	defer cancel()
+	_ = n.wait(founding, (*member.View).InCluster)
 	if _, err := n.ReadIndex(ctx); err != nil {
 		return err
 	}

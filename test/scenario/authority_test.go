@@ -253,6 +253,19 @@ func TestNodeWithoutAValidTokenIsToldWhy(t *testing.T) {
 	}
 }
 
+func TestSyncWaitsForTheFounding(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := newTokenCluster(t)
+		c.Start("n1")
+		if _, err := c.Member("n1").Authority().Sync(t.Context()); !errors.Is(err, muster.ErrNotMember) {
+			t.Errorf("without the other founders: %v", err)
+		}
+		c.Start("n2", "n3")
+		_, err := c.Member("n3").Authority().Sync(within(t, mustertest.Patience))
+		c.must(err)
+	})
+}
+
 func TestStartRefusesAnUnusableToken(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		c := startTokenCluster(t)
