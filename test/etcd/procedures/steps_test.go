@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
@@ -134,10 +136,28 @@ func (m *member) reconfigure(args ...string) (out string) {
 	return out
 }
 
+// awaitClusterVersion waits until a new etcd has decided its cluster's version. A second voter that is
+// added before that can't join, and the first member can't decide without it.
+func (m *member) awaitClusterVersion() {
+	m.c.Helper()
+	m.c.await(m.Name+" has a cluster version", func() error {
+		resp, err := http.Get(m.clientURL() + "/version")
+		if err != nil {
+			return nil // the port needs TLS, or is a Unix socket
+		}
+		defer resp.Body.Close()
+		if body, _ := io.ReadAll(resp.Body); strings.Contains(string(body), `"etcdcluster":"not_decided"`) {
+			return errors.New("the version is not decided")
+		}
+		return nil
+	}, m)
+}
+
 // add runs `etcdctl member add` on m with the given flags, and sets the initial flags of added
 // to what etcdctl prints. It does not start added.
 func (m *member) add(added *member, flags ...string) {
 	m.c.Helper()
+	m.awaitClusterVersion()
 	out := m.reconfigure(slices.Concat([]string{"member", "add", added.Name, "--peer-urls=" + added.peerURL()}, flags)...)
 	added.initial = nil
 	for _, v := range regexp.MustCompile(`(?m)^ETCD_(INITIAL_CLUSTER\w*)="(.*)"$`).FindAllStringSubmatch(out, -1) {
