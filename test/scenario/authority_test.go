@@ -433,6 +433,7 @@ func TestRunningClusterMovesToTheToken(t *testing.T) {
 			}
 			restart("n1", c.token)
 			c.awaitWhy("n1", "token_pending", "n2 runs without a token")
+			time.Sleep(2 * time.Second) // until the leader no longer reports the restart
 			if reasons := c.Member("n2").Why(); len(reasons) > 0 {
 				t.Errorf("a member without the token reports %v", reasons)
 			}
