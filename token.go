@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/network/trust"
@@ -68,8 +67,8 @@ func (c Config) checkToken(fault func(string, ...any)) {
 	if c.CertificateTTL < minCertificateTTL {
 		fault("Config.CertificateTTL is %s, but must be at least %s", c.CertificateTTL, minCertificateTTL)
 	}
-	for line := range strings.Lines(c.JoinToken) {
-		if _, err := trust.ParseToken(line); err == nil {
+	for _, joinToken := range c.tokens() {
+		if _, err := trust.ParseToken(string(joinToken)); err == nil {
 			fault("Config.JoinToken has a token that is meant for Config.Token; as a join token it would encrypt nothing")
 		}
 	}

@@ -29,19 +29,20 @@ func (e *OwnRefusal) Unwrap() error { return e.Refusal }
 // and the peer's Hello. The last argument is the ID of the node expected at addr, or 0
 // for any node. The Hello is also valid if the error is an [OwnRefusal].
 func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpose, to cluster.NodeID) (*conn, wire.Hello, error) {
+	keyring, forced := t.cfg.Keyring, ctx.Value(tokenOnly{}) != nil
+	moving := keyring != nil && !keyring.Exclusive() && !forced
 	dial := t.cfg.Network.Dial
-	keyring := t.cfg.Keyring
-	if keyring != nil && (keyring.Exclusive() || ctx.Value(tokenOnly{}) != nil) {
-		dial, keyring = t.dialWithToken, nil
+	if keyring != nil && !moving {
+		dial = t.dialWithToken
 	}
 	c, peer, err := t.connectWith(ctx, dial, addr, purpose, to)
-	if r, refused := errors.AsType[*wire.Refusal](err); refused && r.Code.TLS() && keyring != nil {
+	if r, refused := errors.AsType[*wire.Refusal](err); refused && r.Code.TLS() && moving {
 		// The cluster moves to the token, and the peer may have finished the move.
 		if c2, peer2, err2 := t.connectWith(ctx, t.dialWithToken, addr, purpose, to); !errors.Is(err2, errNoToken) {
 			c, peer, err = c2, peer2, err2
 		}
 	}
-	if ctx.Value(tokenOnly{}) == nil {
+	if !forced {
 		t.reportTLS(addr, false, err)
 	}
 	return c, peer, err

@@ -141,12 +141,7 @@ func (c *tlsConn) explain(err error) error {
 		}
 		return errSharedPort
 	case errors.As(err, &notTLS):
-		if c.inbound {
-			var opening bytes.Buffer
-			r := &wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "the other side uses TLS, and this node plain text"}
-			_ = wire.WriteOpening(&opening, wire.Hello{}, r)
-			c.refuse(opening.Bytes())
-		}
+		c.refusePlainDialler(&wire.Refusal{Code: wire.RefusedTLSExpected, Reason: "the other side uses TLS, and this node plain text"})
 		return ownRefusal(wire.RefusedTLSExpected, "the other side speaks plain text (or is not muster), and this node uses TLS")
 	case errors.As(err, new(*certs.ForbiddenError)):
 		c.refuse(nil)
@@ -159,6 +154,15 @@ func (c *tlsConn) explain(err error) error {
 		return c.explainAlert(op.Err, err)
 	}
 	return err
+}
+
+// refusePlainDialler sends r to a dialler that speaks plain text. It does nothing if this node has dialled.
+func (c *tlsConn) refusePlainDialler(r *wire.Refusal) {
+	if c.inbound {
+		var opening bytes.Buffer
+		_ = wire.WriteOpening(&opening, wire.Hello{}, r)
+		c.refuse(opening.Bytes())
+	}
 }
 
 // refuse sends the response in plain text, unless it is nil. It then drains the connection

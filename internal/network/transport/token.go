@@ -199,11 +199,7 @@ func (c *tlsConn) explainToken(err error) error {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
 	case plain && !isSharedPort(notTLS.RecordHeader[:]):
-		if c.inbound {
-			var opening bytes.Buffer
-			_ = wire.WriteOpening(&opening, wire.Hello{}, tokenRequired)
-			c.refuse(opening.Bytes())
-		}
+		c.refusePlainDialler(tokenRequired)
 		return errNoToken
 	case unverified:
 		// Nodes renew their certificates in time, so only a clock can make one invalid.

@@ -163,9 +163,6 @@ func (k *Keyring) Exclusive() bool { return k.exclusive.Load() }
 // Until then, a token that is missing in the record may have been added while the node was down.
 func (k *Keyring) SetUpToDate() { k.upToDate.Store(true) }
 
-// UpToDate reports whether [Keyring.SetUpToDate] was called.
-func (k *Keyring) UpToDate() bool { return k.upToDate.Load() }
-
 // Own returns the node's token.
 func (k *Keyring) Own() Token { return k.own }
 
@@ -181,7 +178,9 @@ const (
 )
 
 // Verdict returns whether the node accepts the issuer with the given ID now.
-func (k *Keyring) Verdict(id string) Verdict { return k.verdict(k.current.Load(), id, !k.UpToDate()) }
+func (k *Keyring) Verdict(id string) Verdict {
+	return k.verdict(k.current.Load(), id, !k.upToDate.Load())
+}
 
 // verdict is like Verdict for the keys c. If trustOwn is set, the node's own token is valid even
 // if the record lacks it.

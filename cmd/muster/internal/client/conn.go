@@ -137,7 +137,7 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 			return ReadError(err)
 		}
 		c.leaveMember()
-		// A last attempt without the time for its response would make the outcome of a write unknown.
+		// Don't retry just before the deadline: if the response came too late, the outcome of a write would be unknown.
 		deadline, limited := ctx.Deadline()
 		if limited && time.Until(deadline) < pause+min(c.client.timeout/5, maxRetryInterval) || wait.Sleep(ctx, pause) != nil {
 			return c.endError(ctx, last)

@@ -224,7 +224,8 @@ func lastStart(dir string) (t time.Time, hasNode bool) {
 	if err == nil {
 		return info.ModTime(), true
 	}
-	// A node whose identity is lost can be repaired. An interrupted import may leave a state too.
+	// A directory with a state file has a node even if the identity file is lost, because the node can
+	// be repaired. A state file beside "assembling" is only the rest of an interrupted import.
 	_, noState := os.Stat(filepath.Join(dir, "state"))
 	_, notAssembling := os.Stat(filepath.Join(dir, "assembling"))
 	return time.Now(), noState == nil && notAssembling != nil
