@@ -28,16 +28,21 @@ func Get[Response any](ctx context.Context, c *Client, path string) (response Re
 	return response, err
 }
 
-// Post requests a change. It sends body as JSON, unless body is nil.
-func (c *Client) Post(ctx context.Context, path string, body any) (done Done, err error) {
+// Post requests a change, and decodes the response. It sends body as JSON, unless body is nil.
+func Post[Response any](ctx context.Context, c *Client, path string, body any) (response Response, err error) {
 	var encoded []byte
 	if body != nil {
 		if encoded, err = json.Marshal(body); err != nil {
-			return done, err
+			return response, err
 		}
 	}
-	err = c.send(ctx, http.MethodPost, path, encoded, &done)
-	return done, err
+	err = c.send(ctx, http.MethodPost, path, encoded, &response)
+	return response, err
+}
+
+// Post calls the function [Post] for a route that responds with a [Done].
+func (c *Client) Post(ctx context.Context, path string, body any) (done Done, err error) {
+	return Post[Done](ctx, c, path, body)
 }
 
 func (c *Client) send(ctx context.Context, method, path string, body []byte, response any) error {

@@ -13,7 +13,7 @@ const (
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// formats are the files and requests that kv and the server both read.
-	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/migrationstate internal/etcd/keyrange "
+	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/journal internal/etcd/migrationstate internal/etcd/keyrange "
 	// files is access to the disk, which knows nothing of Raft.
 	files = "internal/storage/fsys internal/storage/diskio "
 )

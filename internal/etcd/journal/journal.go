@@ -1,0 +1,119 @@
+// Package journal has the types with which backups read and load a store of package kv.
+//
+// While backups are on, every member's store keeps a journal: one [Entry] for each command that
+// changed keys, leases, users, roles or the compacted revision. An entry holds no keys or values.
+// These are read from the store's history, which is not purged beyond the start of the journal.
+// The journal is replicated state, so any member can continue where another has stopped.
+package journal
+
+import (
+	"context"
+	"errors"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+)
+
+// Position identifies the state of a store after an entry.
+type Position struct {
+	Seq uint64 `json:"seq"` // rises by one with each entry
+	// Sum is a checksum of the stamps and revisions of all entries so far. It tells apart two copies
+	// of a cluster that have applied different commands since they were copied.
+	Sum uint64 `json:"sum,string"`
+}
+
+// Next returns the position of the entry after p. The result is part of the format of backups.
+func (p Position) Next(stamp, revision int64) Position {
+	const prime = 0x9e3779b97f4a7c15
+	sum := (p.Sum ^ uint64(stamp)) * prime
+	sum = (sum ^ sum>>32 ^ uint64(revision)) * prime
+	return Position{Seq: p.Seq + 1, Sum: sum ^ sum>>32}
+}
+
+// Entry describes what one command has changed.
+type Entry struct {
+	Position
+	Stamp     int64 // Unix time in nanoseconds at which a member proposed the command; 0: unknown
+	Revision  int64 // of the store after the command
+	Bytes     int64 // size of the keys and values that the command wrote
+	Compacted int64 // the new compacted revision; 0: unchanged
+
+	Leases  []etcdsnap.Lease // granted, or with a new remaining time
+	Revoked []int64
+	Auth    *AuthChange // nil: unchanged
+}
+
+// AuthChange is a change of users, roles or authentication.
+type AuthChange struct {
+	etcdsnap.Auth // Users and Roles list only those that were added or changed
+	DeletedUsers  []string
+	DeletedRoles  []string
+}
+
+// State is the replicated state of the journal. It is immutable.
+type State struct {
+	On         bool
+	Start, End Position // the journal has the entries after Start, up to End
+	// StartRevision is the revision of the store at Start. No version after it is purged.
+	StartRevision int64
+	Bytes         int64 // sum of Entry.Bytes and of the sizes of the entries themselves
+	OwnBytes      int64 // sum of the sizes of the entries themselves
+
+	Version uint64 // number of commands of type [Command] that were applied
+	Record  []byte // state of the backup service; the store does not interpret it
+}
+
+// Command changes the [State]. It is applied regardless of alarms, permissions and migrations.
+type Command struct {
+	Version uint64 `json:"version"` // must equal State.Version, or the command is refused with ErrStale
+	Record  []byte `json:"record"`
+	// On is the new State.On. When the journal is switched on or off, it becomes empty at the position
+	// End.Next(Seed, revision), so that no entry leads from the old end to the new start. A step of a
+	// migration that changes data empties the journal in the same way.
+	On   bool  `json:"on"`
+	Seed int64 `json:"seed,omitempty"`
+	// Trim removes the entries up to this Seq. Values outside of the journal are limited to it.
+	Trim uint64 `json:"trim,omitempty"`
+}
+
+// ErrStale refuses a [Command] because another was applied since its Version was read.
+var ErrStale = errors.New("the state of backups has changed meanwhile")
+
+// Store is the part of a store that backups use.
+type Store interface {
+	// State returns the current state. It is never nil, and is cheap enough to call for each write.
+	State() *State
+	// Encode encodes c as a command of the store.
+	Encode(c Command) ([]byte, error)
+	// Stamp returns command with the given Unix time in nanoseconds added, or command itself while the
+	// journal is off.
+	Stamp(command []byte, now int64) []byte
+	// View calls read with a view of the store that later commands don't change. The context that read
+	// gets also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
+	View(ctx context.Context, read func(context.Context, View) error) error
+}
+
+// View is a store at one moment. The functions that its methods call must not keep their arguments.
+type View interface {
+	// Journal returns the state of the journal.
+	Journal() *State
+	// State returns the revisions, leases, users and roles. It has no alarms.
+	State() (etcdsnap.State, error)
+	// Versions visits all versions that are not compacted, sorted by key, the newest of a key first.
+	// It returns their hash, which equals that of kv.Store.HashKV. progress may be nil.
+	Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (hash uint32, err error)
+	// Entries visits the entries with after < Seq <= through, which must be in the journal. If change is
+	// not nil, it is called after each entry with the entry's changes of keys, in order.
+	Entries(ctx context.Context, after, through uint64, entry func(*Entry) error, change func(etcdsnap.Change) error) error
+}
+
+// Loader builds a store from a backup; see kv.Load. Its methods keep no references to their arguments.
+type Loader interface {
+	// Begin comes first. It sets the state that View.State has returned.
+	Begin(etcdsnap.State) error
+	// Version adds a version, in the order of View.Versions. All versions come before the first entry.
+	Version(etcdsnap.Change) error
+	// Entry applies an entry. Its changes of keys follow.
+	Entry(*Entry) error
+	// Change applies a change of the last entry.
+	Change(etcdsnap.Change) error
+}

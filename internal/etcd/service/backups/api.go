@@ -1,0 +1,120 @@
+package backups
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/target"
+)
+
+// Settings say where and how often a cluster is backed up. Durations are as in 10s, 1h or 7d. Empty
+// fields get their defaults.
+type Settings struct {
+	target.Config
+	Every      string   `json:"every,omitempty"`       // time between two full backups
+	Keep       string   `json:"keep,omitempty"`        // see archive.ParseKeep
+	MaxLoss    string   `json:"max_loss,omitempty"`    // most time until a change is on the target; "off": only full backups
+	MaxPending int64    `json:"max_pending,omitempty"` // bytes of compacted changes that may wait for the target
+	Recipients []string `json:"encrypt_to,omitempty"`  // public keys of age
+}
+
+// These are the defaults of [Settings].
+const (
+	DefaultEvery      = "1h"
+	DefaultKeep       = "24h,7d,4w"
+	DefaultMaxLoss    = "10s"
+	DefaultMaxPending = 1 << 30
+)
+
+// Status is the state of a cluster's backups.
+type Status struct {
+	On         bool     `json:"on"`
+	Settings   Settings `json:"settings"`             // with defaults; the last ones if backups are off
+	Configured bool     `json:"configured,omitempty"` // the settings come from a member's configuration
+	Series     string   `json:"series,omitempty"`     // the cluster's folder on the target
+	Member     string   `json:"member,omitempty"`     // name of the member that uploads
+
+	// OK reports whether backups are on, one is verified, and there are no problems.
+	OK       bool      `json:"ok"`
+	Problems []Problem `json:"problems"`
+	Notes    []string  `json:"notes,omitempty"` // facts that need no action, such as a past gap
+
+	LastFull     *Full          `json:"last_full,omitempty"` // the newest full backup that was verified
+	NextFull     time.Time      `json:"next_full,omitzero"`
+	Shipped      *archive.Point `json:"shipped,omitempty"` // the newest state on the target
+	PendingBytes int64          `json:"pending_bytes"`
+
+	Work      *Work `json:"work,omitempty"`      // what the uploading member is doing; nil: nothing long
+	NowJob    Job   `json:"now_job,omitzero"`    // see Client.Now
+	VerifyJob Job   `json:"verify_job,omitzero"` // see Client.Verify
+}
+
+// Problem is something that an operator must look at. Code is that of the reason in `muster why`.
+type Problem struct {
+	Code string `json:"code"`
+	Text string `json:"text"`
+	Next string `json:"next"` // what to do
+}
+
+// Full describes a full backup that was read back.
+type Full struct {
+	Name     string    `json:"name"`
+	Time     time.Time `json:"time"`
+	Revision int64     `json:"revision"`
+	Bytes    int64     `json:"bytes"`
+	Member   string    `json:"member"`
+	Checked  string    `json:"checked"` // what was checked, in words
+}
+
+// Work is a long step of the uploading member.
+type Work struct {
+	What    string `json:"what"` // such as "uploading a full backup"
+	Percent int    `json:"percent"`
+}
+
+// Job is work that an operator has requested. It survives a change of the uploading member.
+type Job struct {
+	Requested uint64 `json:"requested"`        // number of the last request
+	Done      uint64 `json:"done"`             // number of the last request that has ended
+	Result    string `json:"result,omitempty"` // what was done for that request, in words
+	Error     string `json:"error,omitempty"`  // why it failed
+}
+
+// Changed is the response to a change of the settings.
+type Changed struct {
+	Done     string   `json:"done"`
+	Series   string   `json:"series,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// Listing describes the files of a series.
+type Listing struct {
+	Target       string           `json:"target"`
+	Series       string           `json:"series"`
+	Windows      []archive.Window `json:"windows"` // without the damaged files
+	Fulls        []Listed         `json:"fulls"`
+	ChangeFiles  int              `json:"change_files"`
+	ChangesBytes int64            `json:"changes_bytes"`
+}
+
+// Listed is a full backup in a [Listing].
+type Listed struct {
+	Name     string    `json:"name"`
+	Time     time.Time `json:"time"`
+	Revision int64     `json:"revision"`
+	Bytes    int64     `json:"bytes"`
+	Damaged  bool      `json:"damaged,omitempty"`
+}
+
+// NewListing describes s. damaged reports whether a file is known to be damaged.
+func NewListing(location string, s *archive.Series, damaged func(name string) bool) Listing {
+	l := Listing{Target: location, Series: s.Name, Fulls: []Listed{}, ChangeFiles: len(s.Changes)}
+	l.Windows = append([]archive.Window{}, s.Without(damaged).Windows()...)
+	for _, f := range s.Fulls {
+		l.Fulls = append(l.Fulls, Listed{Name: f.Name, Time: f.Time, Revision: f.Revision, Bytes: f.Size, Damaged: damaged(f.Name)})
+	}
+	for _, f := range s.Changes {
+		l.ChangesBytes += f.Size
+	}
+	return l
+}

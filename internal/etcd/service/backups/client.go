@@ -1,0 +1,152 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/etcd/target"
+)
+
+// Client calls the routes under /v1/backup of any member.
+type Client struct{ Admin *admin.Client }
+
+// Status returns the state of the backups.
+func (c Client) Status(ctx context.Context) (Status, error) {
+	return admin.Get[Status](ctx, c.Admin, "/v1/backup")
+}
+
+// Set replaces all settings, and switches backups on. It fails if no member can write to the target.
+func (c Client) Set(ctx context.Context, s Settings) (Changed, error) {
+	return admin.Post[Changed](ctx, c.Admin, "/v1/backup", s)
+}
+
+// Off switches backups off. It deletes no files.
+func (c Client) Off(ctx context.Context) (admin.Done, error) {
+	return c.Admin.Post(ctx, "/v1/backup/off", nil)
+}
+
+// Dismiss ends the reports about the files that are now known to be damaged or missing.
+func (c Client) Dismiss(ctx context.Context) (admin.Done, error) {
+	return c.Admin.Post(ctx, "/v1/backup/dismiss", nil)
+}
+
+// Now requests a full backup. It has ended, and was verified, when Status.NowJob.Done reaches the result.
+func (c Client) Now(ctx context.Context) (uint64, error) { return c.request(ctx, "/v1/backup/now") }
+
+// Verify requests that all files are read back, and that the newest restore point is restored and compared
+// with the cluster. That has ended when Status.VerifyJob.Done reaches the result.
+func (c Client) Verify(ctx context.Context) (uint64, error) {
+	return c.request(ctx, "/v1/backup/verify")
+}
+
+func (c Client) request(ctx context.Context, path string) (uint64, error) {
+	response, err := admin.Post[requested](ctx, c.Admin, path, nil)
+	return response.Request, err
+}
+
+// requested is the response to a request for a [Job].
+type requested struct {
+	Done    string `json:"done"`
+	Request uint64 `json:"request"`
+}
+
+// List describes the files of the cluster's series.
+func (c Client) List(ctx context.Context) (Listing, error) {
+	return admin.Get[Listing](ctx, c.Admin, "/v1/backup/list")
+}
+
+// Target returns the folder of the cluster's series as the uploading member sees it. It can only be read.
+// Each request to the cluster ends after timeout.
+func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
+
+// page is a part of the list of files.
+type page struct {
+	Files []target.File `json:"files"`
+	More  bool          `json:"more"`
+}
+
+// chunk is a part of a file.
+type chunk struct {
+	Data    []byte `json:"data"`
+	More    bool   `json:"more"`
+	Missing bool   `json:"missing,omitempty"`
+}
+
+// remote implements [target.Target] with requests to a member.
+type remote struct {
+	admin   *admin.Client
+	timeout time.Duration
+}
+
+var errReadOnly = errors.New("backups can only be read through the cluster")
+
+func (remote) Put(context.Context, string, io.Reader, int64) error { return errReadOnly }
+func (remote) Delete(context.Context, string) error                { return errReadOnly }
+func (remote) Clean(context.Context, string, time.Duration) error  { return errReadOnly }
+func (remote) Close()                                              {}
+func (remote) String() string                                      { return "the cluster's target" }
+
+func getWithin[Response any](ctx context.Context, r remote, path string, query url.Values) (Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	return admin.Get[Response](ctx, r.admin, path+"?"+query.Encode())
+}
+
+func (r remote) List(ctx context.Context, folder string) (files []target.File, err error) {
+	for after := ""; ; after = files[len(files)-1].Name {
+		p, err := getWithin[page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
+		if files = append(files, p.Files...); err != nil || !p.More || len(p.Files) == 0 {
+			return files, err
+		}
+	}
+}
+
+func (r remote) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	f := &remoteFile{ctx: ctx, remote: r, name: name, offset: offset}
+	if err := f.fetch(); err != nil {
+		return nil, err
+	}
+	return io.NopCloser(f), nil
+}
+
+// remoteFile reads a file one chunk at a time.
+type remoteFile struct {
+	ctx    context.Context
+	remote remote
+	name   string
+	offset int64 // of the next chunk
+	chunk  chunk // Data is what has not been read yet
+}
+
+func (f *remoteFile) fetch() error {
+	query := url.Values{"name": {f.name}, "offset": {strconv.FormatInt(f.offset, 10)}}
+	c, err := getWithin[chunk](f.ctx, f.remote, "/v1/backup/file", query)
+	switch {
+	case err != nil:
+		return err
+	case c.Missing:
+		return &fs.PathError{Op: "open", Path: f.name, Err: fs.ErrNotExist}
+	}
+	f.chunk, f.offset = c, f.offset+int64(len(c.Data))
+	return nil
+}
+
+func (f *remoteFile) Read(b []byte) (int, error) {
+	for len(f.chunk.Data) == 0 {
+		if !f.chunk.More {
+			return 0, io.EOF
+		}
+		if err := f.fetch(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(b, f.chunk.Data)
+	f.chunk.Data = f.chunk.Data[n:]
+	return n, nil
+}
