@@ -135,7 +135,11 @@ func (s Start) withoutEtcdFiles(r *record, now memberDir) error {
 		return nil
 	}
 	if now.Content == nothing {
-		err := writeFile(filepath.Join(dir, placeholderFile), func(w io.Writer) error {
+		path := filepath.Join(dir, placeholderFile)
+		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+			return err
+		}
+		err := fsys.WriteFile(fsys.OS, path, func(w fsys.File) error {
 			_, err := io.WriteString(w, placeholderText)
 			return err
 		})

@@ -99,7 +99,10 @@ func loadRecord(dir string) (r record, err error) {
 func (r record) save(dir string) error {
 	path := filepath.Join(dir, recordFile)
 	tmp := path + ".tmp"
-	err := writeFile(tmp, func(w io.Writer) (err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return fsys.ReplaceFile(fsys.OS, path, tmp, func(w fsys.File) (err error) {
 		if r.Created, err = created(tmp); err != nil {
 			return err
 		}
@@ -111,22 +114,6 @@ func (r record) save(dir string) error {
 		}
 		return os.Chtimes(tmp, r.Created, r.Created)
 	})
-	if err != nil {
-		return err
-	}
-	return cmp.Or(os.Rename(tmp, path), fsys.SyncDir(fsys.OS, dir))
-}
-
-// writeFile durably creates a file and its directory.
-func writeFile(path string, write func(io.Writer) error) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
-	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	return cmp.Or(write(f), f.Sync(), f.Close(), fsys.SyncDir(fsys.OS, filepath.Dir(path)))
 }
 
 // created returns the time at which a file was created. If the file system doesn't record that, it

@@ -148,24 +148,15 @@ func (f *keyFile) write(keys []secretKey) (err error) {
 	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if len(keys) == 0 {
-		if err = os.Remove(f.path); errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-	} else if err = writeKeys(temporary, keys); err == nil {
-		err = os.Rename(temporary, f.path)
+	if len(keys) > 0 {
+		return fsys.ReplaceFile(fsys.OS, f.path, temporary, func(file fsys.File) error {
+			return json.NewEncoder(file).Encode(keys)
+		})
 	}
-	if err != nil {
+	if err := os.Remove(f.path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return fsys.SyncDir(fsys.OS, filepath.Dir(f.path))
-}
-
-// writeKeys creates and syncs a file that only its owner can read.
-func writeKeys(path string, keys []secretKey) error {
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	return errors.Join(json.NewEncoder(file).Encode(keys), file.Sync(), file.Close())
 }

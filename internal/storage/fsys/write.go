@@ -1,0 +1,41 @@
+package fsys
+
+import (
+	"cmp"
+	"path/filepath"
+)
+
+// WriteFile creates a file that only its owner can read, calls write to fill it, and makes the file
+// and its name durable. A crash can leave a part of the file; [ReplaceFile] prevents that.
+func WriteFile(fs FS, path string, write func(File) error) error {
+	if err := writeAndSync(fs, path, write); err != nil {
+		return err
+	}
+	return SyncDir(fs, filepath.Dir(path))
+}
+
+// ReplaceFile is like [WriteFile], but the file appears atomically. It is written at the path
+// temporary, which must be in the same directory, and then renamed. If that fails, the temporary
+// file is removed.
+func ReplaceFile(fs FS, path, temporary string, write func(File) error) error {
+	err := writeAndSync(fs, temporary, write)
+	if err == nil {
+		err = fs.Rename(temporary, path)
+	}
+	if err != nil {
+		_ = fs.Remove(temporary)
+		return err
+	}
+	return SyncDir(fs, filepath.Dir(path))
+}
+
+func writeAndSync(fs FS, path string, write func(File) error) error {
+	f, err := Private(fs).Create(path)
+	if err != nil {
+		return err
+	}
+	if err = write(f); err == nil {
+		err = f.Sync()
+	}
+	return cmp.Or(err, f.Close())
+}
