@@ -5,7 +5,13 @@ package target
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -15,6 +21,8 @@ import (
 type Target interface {
 	// Put stores the content of r. The file appears only when it is whole and durable, and not at all
 	// if r returns an error other than io.EOF. sizeHint is an estimate of the size, or 0 for a small file.
+	// After an error of the target or of ctx, the whole file may still appear. Put reads r only until it
+	// returns, and does not interrupt a Read that blocks.
 	Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error
 	// Open reads a file from an offset on. If the file is missing, the error wraps fs.ErrNotExist.
 	Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error)
@@ -38,21 +46,6 @@ type File struct {
 	Tag  string `json:"tag"` // changes when the file is rewritten: its ETag or its time of modification
 }
 
-// Config says where a target is. It holds no secrets, because it is replicated in the Raft log.
-type Config struct {
-	Location  string `json:"to"`                      // a directory, or s3://bucket/prefix
-	Endpoint  string `json:"s3_endpoint,omitempty"`   // URL of the server; default: the environment, or AWS
-	Region    string `json:"s3_region,omitempty"`     // default: the environment, or what the server says
-	PathStyle bool   `json:"s3_path_style,omitempty"` // the bucket is in the path, not in the host name
-	CAFile    string `json:"s3_ca_file,omitempty"`    // certificates of a private authority, in PEM
-}
-
-// IsDirectory reports whether the target is a directory.
-func (c Config) IsDirectory() bool { return false }
-
-// Check returns an error if c is invalid. It does no I/O.
-func (c Config) Check() error { return errors.ErrUnsupported }
-
 // Options configures [Open]. The zero value is valid.
 type Options struct {
 	// Create creates a missing directory. Without it no method does, so that backups don't end up on the
@@ -65,5 +58,41 @@ type Options struct {
 
 // Open returns the target that c describes. It reads credentials from the environment and from files.
 func Open(ctx context.Context, c Config, opt Options) (Target, error) {
+	if err := c.Check(); err != nil {
+		return nil, err
+	}
+	if c.IsDirectory() {
+		return openDirectory(ctx, c, opt)
+	}
 	return nil, errors.ErrUnsupported
+}
+
+// checkName returns an error unless name is a relative path that stays inside of a target on every system.
+func checkName(name string) error {
+	if name == "." || !fs.ValidPath(name) || strings.ContainsAny(name, "\\\x00") || !filepath.IsLocal(name) ||
+		isTemporary(path.Base(name)) {
+		return fmt.Errorf("%q is not a valid name for a file", name)
+	}
+	return nil
+}
+
+// folderPrefix returns the start of the names below a folder: "", or the folder and a slash.
+func folderPrefix(folder string) (string, error) {
+	if folder == "" {
+		return "", nil
+	}
+	folder = strings.TrimSuffix(folder, "/")
+	return folder + "/", checkName(folder)
+}
+
+func sortByName(files []File) {
+	slices.SortFunc(files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// checkRead returns an error if the arguments of [Target.Open] are invalid.
+func checkRead(name string, offset int64) error {
+	if offset < 0 {
+		return fmt.Errorf("read %s: the offset %d is negative", name, offset)
+	}
+	return checkName(name)
 }

@@ -1,0 +1,272 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// syncBytes is how much of a file is written between two syncs. On many file systems an fsync of the
+// Raft log has to wait for a running fsync of another file.
+const syncBytes = 4 << 20
+
+var temporaryPattern = regexp.MustCompile(`^\.muster-[A-Z2-7]{26,}\.tmp$`)
+
+func temporaryName() string { return ".muster-" + rand.Text() + ".tmp" }
+
+func isTemporary(base string) bool { return temporaryPattern.MatchString(base) }
+
+// directory is a target in a directory.
+type directory struct {
+	root    string // absolute
+	dataDir string // may be empty
+	fs      fsys.FS
+	disk    disk
+}
+
+func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
+	root, err := filepath.Abs(c.Directory())
+	if err != nil {
+		return nil, fmt.Errorf("target %s: %w", c.Directory(), err)
+	}
+	d := &directory{root: root, dataDir: opt.DataDir, fs: fsys.OS, disk: newDisk(root)}
+	err = d.disk.run(ctx, func(func() error) error {
+		if d.dataDir != "" && isInside(root, d.dataDir) {
+			return fmt.Errorf("the directory is inside of the data directory %s, and would be lost with it", d.dataDir)
+		}
+		if _, err := os.Stat(root); opt.Create && errors.Is(err, fs.ErrNotExist) {
+			if err := os.MkdirAll(root, 0o700); err != nil {
+				return err
+			}
+			return fsys.SyncAncestors(d.fs, root)
+		}
+		return d.checkRoot()
+	})
+	if err != nil {
+		return nil, d.wrap(err)
+	}
+	return d, nil
+}
+
+// isInside reports whether the absolute path is dir or below it, also through symbolic links. Neither
+// has to exist.
+func isInside(path, dir string) bool {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return false
+	}
+	rel, err := filepath.Rel(resolveLinks(dir), resolveLinks(path))
+	return err == nil && filepath.IsLocal(rel)
+}
+
+// resolveLinks resolves the symbolic links in the part of a path that exists.
+func resolveLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolveLinks(parent), filepath.Base(path))
+	}
+	return path
+}
+
+// checkRoot returns an error if the directory is missing. The error does not wrap fs.ErrNotExist.
+func (d *directory) checkRoot() error {
+	info, err := d.fs.Stat(d.root)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return errors.New("the directory does not exist: create it, or mount its disk")
+	case err == nil && !info.IsDir():
+		return errors.New("it is a file, not a directory")
+	}
+	return err
+}
+
+func (d *directory) path(name string) string { return filepath.Join(d.root, filepath.FromSlash(name)) }
+
+func (d *directory) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("target %s: %w", d, err)
+}
+
+func (d *directory) String() string { return d.root }
+
+func (d *directory) Close() {}
+
+func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) error {
+	if err := checkName(name); err != nil {
+		return d.wrap(err)
+	}
+	return d.wrap(d.disk.write(ctx, r, func(r io.Reader) error {
+		if err := d.makeFolder(path.Dir(name)); err != nil {
+			return err
+		}
+		file := d.path(name)
+		temporary := filepath.Join(filepath.Dir(file), temporaryName())
+		return fsys.ReplaceFile(d.fs, file, temporary, func(f fsys.File) error { return d.fill(f, temporary, r) })
+	}))
+}
+
+// makeFolder durably creates a folder and its parents, but never the root.
+func (d *directory) makeFolder(folder string) error {
+	if folder == "." {
+		return d.checkRoot()
+	}
+	dir := d.path(folder)
+	if _, err := d.fs.Stat(dir); err == nil {
+		return nil
+	}
+	if err := d.makeFolder(path.Dir(folder)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return fsys.SyncDir(d.fs, filepath.Dir(dir))
+}
+
+// fill copies r to the file f, which is at path.
+func (d *directory) fill(f fsys.File, path string, r io.Reader) error {
+	sharesDisk := d.dataDir != "" && sameFileSystem(path, d.dataDir)
+	buf := make([]byte, copyBytes)
+	for {
+		if sharesDisk {
+			if err := d.checkReserve(); err != nil {
+				return err
+			}
+		}
+		n, err := io.CopyBuffer(struct{ io.Writer }{f}, io.LimitReader(r, syncBytes), buf)
+		if err != nil || n < syncBytes {
+			return err
+		}
+		if err := f.SyncData(); err != nil {
+			return err
+		}
+	}
+}
+
+// checkReserve returns an error if the next write could use the space that is reserved for the member.
+// The reserve is twice the free space below which a node reports a low disk.
+func (d *directory) checkReserve() error {
+	u, err := d.fs.Usage(d.dataDir)
+	reserve := min(u.Total/10, 2<<30)
+	if err != nil || u.Total == 0 || u.Free >= reserve+syncBytes {
+		return nil //nolint:nilerr // the free space is unknown
+	}
+	return fmt.Errorf("%w: the directory is on the disk of the data directory, where %d MiB are free "+
+		"and backups leave %d MiB for the member", syscall.ENOSPC, u.Free>>20, reserve>>20)
+}
+
+func (d *directory) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+	if err := checkRead(name, offset); err != nil {
+		return nil, d.wrap(err)
+	}
+	r, err := d.disk.read(ctx, fmt.Sprintf("target %s: read %s", d, name), func() (io.ReadCloser, error) {
+		f, err := d.fs.Open(d.path(name))
+		if err != nil {
+			return nil, cmp.Or(d.checkRoot(), err)
+		}
+		return struct {
+			io.Reader
+			io.Closer
+		}{io.NewSectionReader(f, offset, math.MaxInt64-offset), f}, nil
+	})
+	return r, d.wrap(err)
+}
+
+func (d *directory) Delete(ctx context.Context, name string) error {
+	if err := checkName(name); err != nil {
+		return d.wrap(err)
+	}
+	return d.wrap(d.disk.run(ctx, func(func() error) error {
+		err := d.fs.Remove(d.path(name))
+		if errors.Is(err, fs.ErrNotExist) {
+			return d.checkRoot()
+		}
+		return err
+	}))
+}
+
+func (d *directory) List(ctx context.Context, folder string) ([]File, error) {
+	var files []File
+	err := d.walk(ctx, folder, func(name string, info fs.FileInfo) error {
+		if checkName(name) == nil {
+			files = append(files, File{name, info.Size(), strconv.FormatInt(info.ModTime().UnixNano(), 10)})
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	sortByName(files)
+	return files, nil
+}
+
+func (d *directory) Clean(ctx context.Context, folder string, age time.Duration) error {
+	return d.walk(ctx, folder, func(name string, info fs.FileInfo) error {
+		if !isTemporary(path.Base(name)) || age > 0 && time.Since(info.ModTime()) < age {
+			return nil
+		}
+		if err := d.fs.Remove(d.path(name)); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	})
+}
+
+// walk calls visit for each regular file below a folder. After an error, visit may still be running.
+func (d *directory) walk(ctx context.Context, folder string, visit func(name string, info fs.FileInfo) error) error {
+	start, err := folderPrefix(folder)
+	if err != nil {
+		return d.wrap(err)
+	}
+	return d.wrap(d.disk.run(ctx, func(progress func() error) error {
+		for pending := []string{start}; len(pending) > 0; pending = pending[1:] {
+			prefix := pending[0]
+			names, err := d.fs.List(d.path(prefix))
+			// The root may have folders of others, such as lost+found.
+			foreign := start == "" && prefix != "" && errors.Is(err, fs.ErrPermission)
+			if err != nil && !foreign && !isMissing(err) {
+				return err
+			}
+			for _, name := range names {
+				name = prefix + name
+				info, err := os.Lstat(d.path(name))
+				switch {
+				case isMissing(err), start == "" && strings.Contains(name, "/") && errors.Is(err, fs.ErrPermission):
+					err = nil
+				case err != nil:
+				case info.IsDir():
+					pending = append(pending, name+"/")
+				case info.Mode().IsRegular():
+					err = visit(name, info)
+				}
+				if err := cmp.Or(err, progress()); err != nil {
+					return err
+				}
+			}
+		}
+		return d.checkRoot() // last, because files also seem to be missing if the root has vanished meanwhile
+	}))
+}
+
+func isMissing(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
