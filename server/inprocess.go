@@ -37,7 +37,7 @@ func (s *Server) DialOptions() []grpc.DialOption {
 		if addr != InProcess && addr != inProcessAddr {
 			return nil, fmt.Errorf("muster: an in-process client can't reach %s; its only endpoint is server.InProcess", addr)
 		}
-		c, err := s.local.DialContext(ctx)
+		c, err := s.local.Dial(ctx)
 		if err != nil && ctx.Err() == nil {
 			err = muster.ErrStopped
 		}

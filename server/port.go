@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/lockapi"
+	"github.com/musterhq/muster/server/internal/memconn"
 	"github.com/musterhq/muster/server/internal/metrics"
 )
 
@@ -28,7 +28,7 @@ type port struct {
 	metrics *metrics.Metrics
 
 	listener  *listener.Splitter
-	local     *bufconn.Listener // for the program's clients; the splitter accepts from it as from a socket
+	local     *memconn.Listener // for the program's clients; the splitter accepts from it as from a socket
 	grpcBytes listener.ByteCounts
 	httpBytes listener.ByteCounts
 

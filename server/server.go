@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -34,6 +33,7 @@ import (
 	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/listener"
 	"github.com/musterhq/muster/server/internal/lockapi"
+	"github.com/musterhq/muster/server/internal/memconn"
 	"github.com/musterhq/muster/server/internal/metrics"
 	"github.com/musterhq/muster/server/internal/middleware"
 	"github.com/musterhq/muster/server/internal/tracing"
@@ -179,7 +179,7 @@ func newServer(
 	s := &Server{
 		port: port{
 			log: log, metrics: cb.metrics,
-			local: bufconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
+			local: memconn.Listen(inProcessBuffer), custom: added, customTimeout: cfg.RequestTimeout,
 		},
 		cfg: cfg, authority: node.Authority(), store: store, callbacks: cb, tracer: tracer,
 		done: make(chan struct{}), begun: make(chan struct{}),

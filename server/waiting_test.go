@@ -22,10 +22,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/encoding/gzip"
-	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/server/internal/memconn"
 )
 
 // The number and size of the values under the keys "l0" and so on. Each exceeds the budget.
@@ -35,13 +35,13 @@ const listKeys, listValue = 2, 400 << 10
 type memoryRig struct {
 	*rig
 	t    *testing.T
-	port *bufconn.Listener
+	port *memconn.Listener
 	keys pb.KVClient // reads at full speed
 }
 
 func newMemoryRig(t *testing.T) *memoryRig {
 	t.Helper()
-	port := bufconn.Listen(64 << 10)
+	port := memconn.Listen(64 << 10)
 	r := &memoryRig{t: t, port: port, rig: newRigAt(t, port, func(c *Config) {
 		c.Limits.ResponseBytes, c.Node.Logger = 256<<10, slog.New(slog.NewTextHandler(t.Output(), nil))
 	})}
@@ -77,7 +77,7 @@ func (c *readerConn) Read(b []byte) (int, error) {
 }
 
 func (r *memoryRig) dial(how reader) (net.Conn, error) {
-	c, err := r.port.Dial()
+	c, err := r.port.Dial(r.t.Context())
 	return &readerConn{Conn: c, reader: how}, err
 }
 

@@ -24,11 +24,8 @@ type sender struct {
 // newSender returns the sender at the other end of a connection. state is nil without TLS.
 func newSender(via, addr string, state *tls.ConnectionState) sender {
 	s := sender{via: via, addr: addr}
-	switch addr {
-	case "", "@":
+	if addr == "" || addr == "@" {
 		s.addr = "unix"
-	case "bufconn":
-		s.addr = "in-process"
 	}
 	if state != nil && len(state.VerifiedChains) > 0 {
 		chain := state.VerifiedChains[0]

@@ -14,11 +14,11 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/server/internal/memconn"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -117,7 +117,7 @@ func (n *fakeNode) Transfer(_ context.Context, id cluster.NodeID) error {
 // rig is a server with a fake node and an in-memory listener.
 type rig struct {
 	node    *fakeNode
-	lis     *bufconn.Listener
+	lis     *memconn.Listener
 	tempDir string // of the store
 	api     *Server
 	srv     *grpc.Server
@@ -156,7 +156,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	api := New(cfg)
 	srv := grpc.NewServer(api.Options()...)
 	api.Register(srv)
-	r := &rig{node: n, lis: bufconn.Listen(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
+	r := &rig{node: n, lis: memconn.Listen(1 << 20), tempDir: tempDir, api: api, srv: srv, tokens: cfg.Auth.Tokens}
 	done := make(chan struct{})
 	go func() { defer close(done); srv.Serve(r.lis) }()
 	t.Cleanup(func() {
@@ -169,7 +169,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 	return r
 }
 
-func (r *rig) dial(ctx context.Context, _ string) (net.Conn, error) { return r.lis.DialContext(ctx) }
+func (r *rig) dial(ctx context.Context, _ string) (net.Conn, error) { return r.lis.Dial(ctx) }
 
 // client returns etcd's client.
 func (r *rig) client(t testing.TB) *clientv3.Client {

@@ -8,14 +8,15 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/musterhq/muster/server/internal/memconn"
 )
 
 // InProcess is a connection in memory to the gRPC server of the same process.
 // Requests on it pass the same interceptors as those of clients, but carry no
 // certificate.
 type InProcess struct {
-	Listener *bufconn.Listener // for the gRPC server to serve
+	Listener *memconn.Listener // for the gRPC server to serve
 	Conn     *grpc.ClientConn
 	calls    atomic.Int64 // unary calls in flight
 }
@@ -31,10 +32,10 @@ const (
 
 // NewInProcess returns an open connection that has the given options besides its own.
 func NewInProcess(opts ...grpc.DialOption) *InProcess {
-	p := &InProcess{Listener: bufconn.Listen(bufferBytes)}
+	p := &InProcess{Listener: memconn.Listen(bufferBytes)}
 	var err error
 	p.Conn, err = grpc.NewClient("passthrough:///in-process", append(opts,
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.Listener.DialContext(ctx) }),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.Listener.Dial(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUnaryInterceptor(p.count),
 		grpc.WithStaticStreamWindowSize(streamWindow),
