@@ -142,6 +142,12 @@ const (
 	// The audit log.
 	CodeAuditFailing = "audit_failing"
 
+	// Backups.
+	CodeBackupFailing = "backup_failing"
+	CodeBackupOverdue = "backup_overdue"
+	CodeBackupDamaged = "backup_damaged"
+	CodeBackupNotSet  = "backup_not_set"
+
 	// Migration.
 	CodeMigrating           = "migrating"
 	CodeMigrationAborted    = "migration_aborted"

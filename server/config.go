@@ -82,6 +82,8 @@ type Config struct {
 	Tracing Tracing
 	// Audit configures the audit log. Default: none.
 	Audit Audit
+	// Backup configures the cluster's backups. Default: they stay as `muster backup set` has left them.
+	Backup Backup
 
 	// RequestTimeout bounds how long a request waits for a leader and a quorum.
 	// Default: 5 s plus two election timeouts, as in etcd.
@@ -284,7 +286,7 @@ func (c Config) monitoredCertificates() map[string]string {
 // validate returns an error for settings that package muster doesn't check.
 func (c Config) validate() error {
 	clients, _, err := c.endpoints()
-	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), err); err != nil {
+	if err := cmp.Or(c.TLS.validate(), c.Tracing.validate(), c.Backup.validate(), err); err != nil {
 		return err
 	}
 	if len(c.TLS.Names) > 0 && c.Node.Token == "" && !c.TLS.Auto {

@@ -207,11 +207,11 @@ func (s *Server) serveCommandLine(w http.ResponseWriter, _ *http.Request) {
 }
 
 // rootOnly lets only root send requests that change the cluster while authentication
-// is enabled, and read its tokens. Other requests under /v1/ stay open to everybody, like etcd's /health:
+// is enabled, and read its tokens and backups. Other requests under /v1/ stay open to everybody, like etcd's /health:
 // they show no keys, and help to find faults.
 func (s *Server) rootOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet && r.Method != http.MethodHead || r.URL.Path == "/v1/trust" {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead || r.URL.Path == "/v1/trust" || strings.HasPrefix(r.URL.Path, "/v1/backup/") {
 			s.inFlight.Add(1)
 			defer s.inFlight.Add(-1)
 			if err := s.api.AdmitHTTP(r); err != nil {
@@ -240,7 +240,7 @@ func refuse(w http.ResponseWriter, r *http.Request, st *status.Status) {
 		e.Code, e.Message, code = admin.CodeOverloaded, st.Message(), http.StatusTooManyRequests
 	default:
 		e.Code = admin.CodePermissionDenied
-		e.Message = st.Message() + ": only root may change the cluster, or see its tokens and profiles, while authentication is enabled"
+		e.Message = st.Message() + ": only root may change the cluster, or see its tokens, backups and profiles, while authentication is enabled"
 	}
 	admin.WriteJSON(w, code, e)
 }

@@ -29,8 +29,13 @@ func (n instrumentedNode) Why() []event.Reason {
 	return slices.Concat(n.member.Why(), n.services.Why())
 }
 
-// Propose passes the command to the node, and counts failed proposals in the metrics.
+// Propose passes the command to the node, and counts failed proposals in the metrics. While backups are on,
+// it adds the time to the command. That time lies between the client's request and the response, so a restore
+// to a moment has every write that was acknowledged before it, and none that was sent after it.
 func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
+	if j := n.services.Store.Journal(); j.State().On {
+		command = j.Stamp(command, time.Now().UnixNano())
+	}
 	r, err := n.member.Propose(ctx, command)
 	if err != nil && !errors.Is(err, muster.ErrTooLarge) { // a command that is too large is never proposed
 		n.metrics.FailedProposals.Add(1)

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
@@ -134,7 +135,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cb := &callbacks{metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
-	nc.Features = append(cluster.Features{migration.Feature, migration.EncryptionFeature}, nc.Features...)
+	nc.Features = append(cluster.Features{migration.Feature, migration.EncryptionFeature, backups.Feature}, nc.Features...)
 	nc.ClientAdvertise = advertised
 	nc.Confidential = func() bool { return cfg.confidential(store) }
 	cb.addTo(&nc)

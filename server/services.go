@@ -6,6 +6,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/etcd/service/alarm"
+	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/service/compaction"
 	"github.com/musterhq/muster/internal/etcd/service/hashcheck"
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
@@ -25,6 +26,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
 		migration.Service(m),
+		backups.Service(m, cfg.Backup.settings(), s.diskUsage),
 		tokenhash.Service(),
 		s.tracer.Service(),
 		s.audit.Service(),

@@ -30,6 +30,7 @@ var sections = map[string]string{
 	"table_alarms.go":      "Alarms",
 	"table_requests.go":    "Requests that wait",
 	"table_audit.go":       "The audit log",
+	"table_backup.go":      "Backups",
 	"table_migration.go":   "Migration",
 	"table_connections.go": "Refused connections",
 	"table_disk.go":        "Snapshots and the disk",

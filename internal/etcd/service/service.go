@@ -24,6 +24,7 @@ import (
 // change or be reused.
 const (
 	AdminRequest        = 'v' // status, disk usage and plan; see package admin
+	BackupRequest       = 'b'
 	HashRequest         = 'h'
 	ComparisonRequest   = 'H'
 	LeaseRequest        = 'L'

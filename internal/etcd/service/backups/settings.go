@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/internal/etcd/archive"
@@ -24,6 +26,28 @@ const (
 	minMaxLoss    = 100 * time.Millisecond
 	minMaxPending = 64 << 10
 )
+
+// MaxLossOff is the value of Settings.MaxLoss with which only full backups are taken.
+const MaxLossOff = "off"
+
+// FormatDuration returns d as a value of [Settings]: "1h" rather than "1h0m0s", and "" for 0.
+func FormatDuration(d time.Duration) string {
+	switch {
+	case d == 0:
+		return ""
+	case d%time.Hour == 0:
+		return strings.TrimSuffix(d.String(), "0m0s")
+	case d%time.Minute == 0:
+		return strings.TrimSuffix(d.String(), "0s")
+	}
+	return d.String()
+}
+
+// Equal reports whether s and o have the same values.
+func (s Settings) Equal(o Settings) bool {
+	return s.Config == o.Config && s.Every == o.Every && s.Keep == o.Keep && s.MaxLoss == o.MaxLoss &&
+		s.MaxPending == o.MaxPending && slices.Equal(s.Recipients, o.Recipients)
+}
 
 // Check returns an error if the settings are invalid. It does no I/O.
 func (s Settings) Check() error {
@@ -47,7 +71,7 @@ func (s Settings) parse() (p policy, err error) {
 	if p.every, err = parseAtLeast("the time between full backups", s.Every, minEvery); err != nil {
 		return p, err
 	}
-	if s.MaxLoss != "off" {
+	if s.MaxLoss != MaxLossOff {
 		if p.maxLoss, err = parseAtLeast("the maximum loss", s.MaxLoss, minMaxLoss); err != nil {
 			return p, fmt.Errorf("%w; \"off\" takes only full backups", err)
 		}

@@ -135,7 +135,7 @@ func (c *Checker) compare(ctx context.Context) (result, error) {
 			hashes[i] = &own.Sum
 			continue
 		}
-		group.Go(func() { hashes[i] = c.ask(ctx, m.ID, own) })
+		group.Go(func() { hashes[i] = c.HashOf(ctx, m.ID, own) })
 	}
 	group.Wait()
 	return newResult(st.Members, hashes), nil
@@ -145,10 +145,10 @@ func (c *Checker) compare(ctx context.Context) (result, error) {
 // stays behind must not prevent the comparison of the others.
 const maxAttempts = 60
 
-// ask returns a member's hash at own.Revision, where own is the local member's hash. ask
-// returns nil if the member does not respond, or has compacted up to another revision:
+// HashOf returns a member's hash at own.Revision, where own is the local member's hash.
+// It returns nil if the member does not respond, or has compacted up to another revision:
 // such hashes can't be compared.
-func (c *Checker) ask(ctx context.Context, id cluster.NodeID, own kv.KeysHash) *uint32 {
+func (c *Checker) HashOf(ctx context.Context, id cluster.NodeID, own kv.KeysHash) *uint32 {
 	req, err := json.Marshal(request{Revision: own.Revision})
 	if err != nil {
 		return nil

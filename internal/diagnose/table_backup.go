@@ -1,0 +1,29 @@
+package diagnose
+
+import "github.com/musterhq/muster/event"
+
+// The reasons about backups.
+var (
+	BackupFailing = reason[func(member, task, cause string) Reason](event.CodeBackupFailing,
+		"backups fail, because {member} can't {task}: {cause}; requests are still served",
+		"remove the cause, and the cluster tries again by itself; or choose another target with `muster backup set --to TARGET`")
+	BackupNone = reason[func(since string) Reason](event.CodeBackupOverdue,
+		"no full backup has been taken and verified since backups were set at {since}",
+		"check with `muster backup status`; `muster backup now` takes one, or says why it can't")
+	BackupFullOverdue = reason[func(last, every string) Reason](event.CodeBackupOverdue,
+		"a full backup is due every {every}, but the last verified one is from {last}",
+		"check with `muster backup status`; `muster backup now` takes one, or says why it can't")
+	BackupChangesOverdue = reason[func(until, maxLoss string) Reason](event.CodeBackupOverdue,
+		"the changes since {until} are not backed up, although at most {maxLoss} should be missing",
+		"check with `muster backup status`; the changes are shipped as soon as the cluster has a quorum and the target takes them")
+	BackupGap = reason[func(from string) Reason](event.CodeBackupOverdue,
+		"no moment after {from} can be restored, because changes were not backed up",
+		"wait for the full backup that ends the gap; `muster backup status` shows its progress")
+	BackupDamaged = reason[func(what string) Reason](event.CodeBackupDamaged,
+		"backups on the target are damaged or missing: {what}",
+		"the cluster takes a new full backup by itself, and `muster backup list` shows what can be restored; "+
+			"put the files back from a copy, or accept the loss with `muster backup dismiss`")
+	BackupNotSet = reason[func(cause string) Reason](event.CodeBackupNotSet,
+		"the backup settings in this member's configuration are not in effect yet: {cause}",
+		"start all members, and upgrade those that run a release without backups")
+)

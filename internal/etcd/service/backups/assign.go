@@ -1,0 +1,115 @@
+package backups
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// assigner chooses the uploading member during one term of this leader.
+type assigner struct {
+	*backups
+	uploader cluster.NodeID
+	lastSeen time.Time // when uploader was last active, or the term began
+	search   backoff   // between two attempts to replace an uploader that is active
+}
+
+// assign keeps the record's uploader a member that can do the work, and a follower if possible.
+func (s *backups) assign(ctx context.Context, _ uint64) {
+	a := assigner{backups: s}
+	for s.poll(ctx) {
+		if st := s.current(); st.On {
+			if err := a.step(ctx, st); err != nil {
+				s.Log.Debug("the uploading member could not be chosen", "err", err) // the next step tries again
+			}
+		}
+	}
+}
+
+// These bound the pause between two attempts to replace an active uploader. Each replacement interrupts a
+// full backup, and may not help.
+const (
+	minSearchPause = 2 * time.Second
+	maxSearchPause = 5 * time.Minute
+)
+
+func (a *assigner) step(ctx context.Context, st *state) error {
+	members := a.Node.Status()
+	if st.Owner != ownerOf(members) {
+		return a.update(ctx, func(e *edit) error {
+			e.startSeries(newSeriesName(members), members)
+			return nil
+		})
+	}
+	current, exists := members.Member(st.Uploader)
+	if st.Uploader != a.uploader || exists && isUsable(current, members) {
+		a.uploader, a.lastSeen = st.Uploader, time.Now()
+	}
+	gone := !exists || time.Since(a.lastSeen) > a.ElectionTimeout
+	failing := st.Failures[taskOpen] != failure{} || st.Failures[taskShip] != failure{} || st.Failures[taskFull] != failure{}
+	local := a.backups.uploader.Load()
+	idleLeader := st.Uploader == members.Self.ID && (local == nil || local.work.Load() == nil)
+	if !gone && !failing && !idleLeader {
+		if st.Uploader != members.Self.ID && st.Verified != nil && a.search.over() {
+			a.search = backoff{}
+		}
+		return nil
+	}
+	candidates := candidates(members, st.Uploader)
+	if len(candidates) == 0 || !gone && !a.search.over() {
+		return nil
+	}
+	next := a.firstThatWrites(ctx, st, candidates)
+	switch {
+	case next == 0 && !gone:
+		a.search.failed(minSearchPause, 10*minSearchPause)
+		return nil
+	case next == 0: // it will report why the target can't be used
+		next = candidates[0].ID
+	case failing:
+		a.search.failed(minSearchPause, maxSearchPause)
+	}
+	return a.update(ctx, func(e *edit) error {
+		if e.Epoch == st.Epoch {
+			e.Uploader = next
+			e.Epoch++
+		}
+		return nil
+	})
+}
+
+// isUsable reports whether the leader considers m able to take backups.
+func isUsable(m cluster.MemberStatus, members *cluster.Status) bool {
+	return m.ID == members.Self.ID || m.Active && m.Connected && m.Progress != "snapshot" && m.DiskStalled == 0 && m.ApplyStalled == 0
+}
+
+// candidates returns the usable members other than the current uploader. They begin with the one after it, so
+// that each gets its turn, and end with the leader.
+func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster.MemberStatus) {
+	var before, leader []cluster.MemberStatus
+	for _, m := range members.Members {
+		switch {
+		case m.ID == current || !isUsable(m, members):
+		case m.ID == members.Self.ID:
+			leader = append(leader, m)
+		case m.ID < current:
+			before = append(before, m)
+		default:
+			list = append(list, m)
+		}
+	}
+	return slices.Concat(list, before, leader)
+}
+
+// firstThatWrites returns the first candidate that can write to the target, or 0.
+func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus) cluster.NodeID {
+	for i, m := range candidates {
+		req := probeRequest{Target: st.Settings.Config, Series: st.Series, Create: st.mayCreate(m.ID)}
+		if a.probeAll(ctx, req, candidates[i:i+1])[0].ok() {
+			return m.ID
+		}
+	}
+	return 0
+}

@@ -1,0 +1,207 @@
+package backups
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// refusal is an error with the code "refused" of the operator API.
+type refusal string
+
+func (r refusal) Error() string { return string(r) }
+func (refusal) Unwrap() error   { return muster.ErrRefused }
+
+const errOff = refusal("backups are off: run `muster backup set --to TARGET`")
+
+// serveSet replaces the settings, after the members have tried to write to the target.
+func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
+	var settings Settings
+	if err := admin.ReadJSON(r, &settings); err != nil {
+		return nil, err
+	}
+	p, err := settings.parse()
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	if _, err := s.Node.ReadIndex(ctx); err != nil {
+		return nil, err
+	}
+	members, old := s.Node.Status(), s.current()
+	series := old.Series
+	if old.Owner != ownerOf(members) {
+		series = newSeriesName(members)
+	}
+	probes := s.probeAll(ctx, probeRequest{Target: p.Config, Series: series, Create: true}, members.Members)
+	if !slices.ContainsFunc(probes, probe.ok) {
+		return nil, refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
+	}
+	if err := s.Node.Require(ctx, Feature); err != nil {
+		return nil, err
+	}
+	markers := map[cluster.NodeID]string{}
+	changed := Changed{Done: "backups are set", Series: series}
+	for _, probe := range probes {
+		if !probe.ok() {
+			changed.Warnings = append(changed.Warnings, fmt.Sprintf("%s can't take backups: %v", probe.member.Name, probe.err))
+			continue
+		}
+		markers[probe.member.ID] = probe.Marker
+		if probe.Warning != "" && !slices.Contains(changed.Warnings, probe.Warning) {
+			changed.Warnings = append(changed.Warnings, probe.Warning)
+		}
+	}
+	if !isShared(markers) {
+		changed.Warnings = append(changed.Warnings, notShared)
+	}
+	return changed, s.update(ctx, func(e *edit) error {
+		e.set(p.Settings, series, members)
+		e.Markers, e.Configured = markers, false
+		return nil
+	})
+}
+
+// set switches backups on with the given settings.
+func (r *record) set(settings Settings, series string, members *cluster.Status) {
+	if series != r.Series || settings.Location != r.Settings.Location {
+		r.startSeries(series, members)
+	}
+	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
+		r.Since = time.Now()
+	}
+	// After a change of the keys, the new ones alone must soon be enough for a restore.
+	r.FullDue = r.FullDue || !r.On || !slices.Equal(settings.Recipients, r.Settings.Recipients)
+	if !r.On || settings.Config != r.Settings.Config {
+		r.Failures = nil
+	}
+	if !r.On || !settings.Equal(r.Settings) {
+		r.Epoch++
+	}
+	if settings.MaxLoss == MaxLossOff {
+		r.Shipped, r.Gap = nil, nil
+		delete(r.Failures, taskShip)
+	}
+	r.On, r.Settings = true, settings
+}
+
+// applyConfiguration makes the settings of this member's configuration those of the cluster, unless they
+// were applied before. An operator's later `muster backup set` therefore survives a restart.
+func (s *backups) applyConfiguration(ctx context.Context, settings Settings) {
+	var retry backoff
+	for s.Node.Ready(ctx) == nil {
+		err := s.tryConfiguration(ctx, settings)
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+		if text := errorText(err); retry.pause > 0 { // the first attempt often comes before all members are up
+			if s.notSet.Swap(&text) == nil {
+				s.Log.Warn("the backup settings of the configuration are not applied yet", "err", err)
+			}
+		}
+		retry.failed(time.Second, 10*time.Second)
+		if wait.Sleep(ctx, retry.pause) != nil {
+			break
+		}
+	}
+	s.notSet.Store(nil)
+}
+
+func (s *backups) tryConfiguration(ctx context.Context, settings Settings) error {
+	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
+	defer cancel()
+	p, parseErr := settings.parse()
+	encoded, err := json.Marshal(settings) // without defaults, which a release may change
+	if err := cmp.Or(parseErr, err); err != nil {
+		return err
+	}
+	sum := fmt.Sprintf("%x", sha256.Sum256(encoded))
+	if _, err := s.Node.ReadIndex(ctx); err != nil {
+		return err
+	}
+	if st := s.current(); st.Configuration == sum {
+		if !st.Configured {
+			s.Log.Warn("`muster backup set` or `muster backup off` has overridden the backup settings of the configuration")
+		}
+		return nil
+	}
+	if err := s.Node.Require(ctx, Feature); err != nil {
+		return err
+	}
+	return s.update(ctx, func(e *edit) error {
+		members, series := s.Node.Status(), e.Series
+		if e.Owner != ownerOf(members) {
+			series = newSeriesName(members)
+		}
+		e.set(p.Settings, series, members)
+		e.Configuration, e.Configured = sum, true
+		return nil
+	})
+}
+
+// updateWhileOn is like update, but fails if backups are off. So nothing is proposed before the cluster
+// requires [Feature].
+func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
+	if _, err := s.Node.ReadIndex(ctx); err != nil {
+		return err
+	}
+	return s.update(ctx, func(e *edit) error {
+		if !e.On {
+			return errOff
+		}
+		change(e)
+		return nil
+	})
+}
+
+func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
+	err := s.updateWhileOn(ctx, func(e *edit) {
+		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil
+		e.Epoch++
+		e.failJobs(errOff)
+	})
+	if errors.Is(err, errOff) {
+		return admin.Done{Done: "backups were off already"}, nil
+	}
+	return admin.Done{Done: "backups are off; the files on the target remain"}, err
+}
+
+// failJobs ends all requested jobs with an error.
+func (r *record) failJobs(err error) {
+	r.NowJob.end(r.NowJob.Requested, "", err)
+	r.VerifyJob.end(r.VerifyJob.Requested, "", err)
+}
+
+func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error) {
+	done := admin.Done{Done: "no damaged or missing files are reported"}
+	err := s.updateWhileOn(ctx, func(e *edit) {
+		for i := range e.Damage {
+			e.Damage[i].Dismissed = true
+			done.Done = "the damaged and missing files are no longer reported"
+		}
+	})
+	return done, err
+}
+
+// serveJob returns a handler that requests the job that it selects from the record.
+func (s *backups) serveJob(what string, job func(*record) *Job) admin.Func {
+	return func(ctx context.Context, _ *http.Request) (any, error) {
+		response := requested{Done: what + " is requested"}
+		err := s.updateWhileOn(ctx, func(e *edit) {
+			j := job(e.record)
+			j.Requested++
+			response.Request = j.Requested
+		})
+		return response, err
+	}
+}

@@ -1,0 +1,108 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/target"
+)
+
+// probeRequest asks a member whether it can write to a target.
+type probeRequest struct {
+	Target target.Config `json:"target"`
+	Series string        `json:"series"`
+	Create bool          `json:"create"` // see target.Options
+}
+
+type probeResponse struct {
+	Marker  string `json:"marker"`
+	Warning string `json:"warning,omitempty"`
+}
+
+// probe is the result of a probeRequest.
+type probe struct {
+	probeResponse
+	member cluster.Member
+	err    error
+}
+
+func (p probe) ok() bool { return p.err == nil }
+
+// probeTimeout is shorter than the timeout of the request that sets backups.
+const probeTimeout = 5 * time.Second
+
+// probeAll asks members to write to a target. The results are in the order of members.
+func (s *backups) probeAll(ctx context.Context, req probeRequest, members []cluster.MemberStatus) []probe {
+	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
+	defer cancel()
+	probes := make([]probe, len(members))
+	var group sync.WaitGroup
+	marked := make(chan struct{})
+	setMarked := sync.OnceFunc(func() { close(marked) })
+	for i, m := range members {
+		p, done := &probes[i], make(chan struct{})
+		group.Go(func() {
+			defer close(done)
+			p.member = m.Member
+			if p.probeResponse, p.err = ask[probeResponse](ctx, s, m.ID, request{Probe: &req}); p.ok() {
+				setMarked()
+			} else if ctx.Err() != nil {
+				p.err = fmt.Errorf("the member or the target %s did not respond in time", req.Target.Location)
+			}
+		})
+		// Members that create the marker at the same time would each read their own.
+		select {
+		case <-marked:
+		case <-done:
+		case <-time.After(time.Second):
+		}
+	}
+	group.Wait()
+	return probes
+}
+
+// probeTarget writes a file to the target, and deletes it.
+func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp probeResponse, err error) {
+	if err := s.CheckData(); err != nil {
+		return resp, err
+	}
+	t, err := target.Open(ctx, req.Target, target.Options{Create: req.Create, DataDir: s.DataDir})
+	if err != nil {
+		return resp, err
+	}
+	defer t.Close()
+	if resp.Marker, _, err = archive.Mark(ctx, t, req.Series); err != nil {
+		return resp, err
+	}
+	name := path.Join(req.Series, "probe-"+s.Node.Glance().Self.String())
+	if err := t.Put(ctx, name, strings.NewReader("muster tests whether it can write here.\n"), 0); err != nil {
+		return resp, err
+	}
+	if err := t.Delete(ctx, name); err != nil && !errors.Is(err, ctx.Err()) {
+		resp.Warning = "expired backups will stay, because files on the target can't be deleted"
+	}
+	return resp, nil
+}
+
+// isShared reports whether all members that have seen the target have seen the same one.
+func isShared(markers map[cluster.NodeID]string) bool {
+	return len(slices.Compact(slices.Collect(maps.Values(markers)))) <= 1
+}
+
+const notShared = "the members don't share the target: each backup is only on the member that took it, " +
+	"and is lost with that member's disk"
+
+// mayCreate reports whether a member may create the target's directory. If the member or two others have
+// seen it, a missing directory means that a file system is not mounted.
+func (r *record) mayCreate(id cluster.NodeID) bool {
+	return r.Markers[id] == "" && (len(r.Markers) < 2 || !isShared(r.Markers))
+}

@@ -1,0 +1,227 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/etcd/service"
+)
+
+// Feature is required before a cluster's backups are first set. It covers the journal and the record.
+const Feature cluster.Feature = "backup"
+
+// record is the replicated state of the service. It is stored as JSON in [journal.State]. Members of
+// different releases rewrite it, so a new field that must not get lost needs a new feature.
+type record struct {
+	On       bool      `json:"on"`
+	Settings Settings  `json:"settings"`
+	Since    time.Time `json:"since"` // when backups to this target began
+	// Configuration is the checksum of the settings that a member has last applied from its configuration.
+	Configuration string `json:"configuration,omitempty"`
+	Configured    bool   `json:"configured,omitempty"` // these settings are still in effect
+
+	Series string `json:"series"`
+	Owner  string `json:"owner"` // the cluster and generation for which Series was chosen
+
+	Uploader cluster.NodeID `json:"uploader"`
+	Epoch    uint64         `json:"epoch"` // rises whenever the uploader must start again
+
+	progress
+
+	NowJob    Job `json:"now_job"`
+	VerifyJob Job `json:"verify_job"`
+}
+
+// progress is the part of the record that belongs to one series on one target.
+type progress struct {
+	// Markers has the ID that each member has read from the series' marker file. The IDs differ if the
+	// members don't share the target. Marker is the ID that the last uploader has read.
+	Markers map[cluster.NodeID]string `json:"markers,omitempty"`
+	Marker  string                    `json:"marker,omitempty"`
+
+	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
+	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
+
+	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet
+	Verified *full `json:"verified,omitempty"` // the newest verified full backup
+	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed before its time
+
+	Inventory inventory        `json:"inventory"`
+	Damage    []damage         `json:"damage,omitempty"`
+	Failures  map[task]failure `json:"failures,omitempty"`
+}
+
+// point is an [archive.Point] whose position is stored too.
+type point struct {
+	Position journal.Position `json:"position"`
+	Revision int64            `json:"revision"`
+	Time     time.Time        `json:"time"`
+}
+
+// gap is a period whose changes did not reach the target.
+type gap struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+	Seq  uint64    `json:"seq"` // a full backup at this position or later ends the gap
+}
+
+// full describes a full backup.
+type full struct {
+	Full
+	Position journal.Position `json:"position"`
+	Summary  archive.Summary  `json:"summary"`
+	Agreed   string           `json:"agreed,omitempty"` // name of another member that has the same hash
+	Job      uint64           `json:"job"`              // the last request for a backup that this one fulfills
+	Took     time.Duration    `json:"took"`
+}
+
+// task names a part of the uploader's work, in the form in which messages use it.
+type task string
+
+const (
+	taskOpen   task = "use the target"
+	taskShip   task = "ship changes"
+	taskFull   task = "take a full backup"
+	taskVerify task = "verify a backup"
+	taskScrub  task = "check the files on the target"
+	taskExpire task = "delete expired backups"
+)
+
+// failure is the last error of a task.
+type failure struct {
+	Member string `json:"member"`
+	Error  string `json:"error"`
+}
+
+// newest returns the newest full backup that is not known to be damaged, or nil.
+func (r *record) newest() *full {
+	if r.Uploaded != nil {
+		return r.Uploaded
+	}
+	return r.Verified
+}
+
+// endsGap reports whether the full backup f, which may be nil, was taken after the last gap.
+func (r *record) endsGap(f *full) bool {
+	return f != nil && (r.Gap == nil || f.Position.Seq >= r.Gap.Seq)
+}
+
+// nextFull returns when the next full backup is due. That is now or earlier if it is needed at once.
+func (r *record) nextFull(every time.Duration, now time.Time) time.Time {
+	last := r.newest()
+	if r.FullDue || !r.endsGap(last) || r.NowJob.Requested > max(r.NowJob.Done, last.Job) {
+		return now
+	}
+	if last.Time.After(now.Add(every)) { // a clock was wrong
+		return now
+	}
+	return last.Time.Add(every)
+}
+
+// startSeries makes the record that of a new, empty series.
+func (r *record) startSeries(name string, st *cluster.Status) {
+	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), time.Now(), progress{}
+	r.Epoch++
+}
+
+// ownerOf identifies a cluster. A restored or re-formed cluster is a new owner.
+func ownerOf(st *cluster.Status) string { return fmt.Sprintf("%s/%d", st.ClusterID, st.Generation) }
+
+func newSeriesName(st *cluster.Status) string {
+	return archive.SeriesName(st.Cluster, st.ClusterID.String())
+}
+
+// isDamaged reports whether the file with this name is listed as damaged or missing.
+func (r *record) isDamaged(name string) bool {
+	return slices.ContainsFunc(r.Damage, func(d damage) bool { return d.Name == name })
+}
+
+// end records the result of the requests up to number n, unless they have ended.
+func (j *Job) end(n uint64, result string, err error) {
+	if n <= j.Done {
+		return
+	}
+	j.Done, j.Result, j.Error = n, result, ""
+	if err != nil {
+		j.Result, j.Error = "", errorText(err)
+	}
+}
+
+// errorText returns the text of err, shortened for the record.
+func errorText(err error) string { return fmt.Sprintf("%.1000s", err.Error()) }
+
+func decodeRecord(b []byte) (*record, error) {
+	r := &record{}
+	if len(b) == 0 {
+		return r, nil
+	}
+	if err := json.Unmarshal(b, r); err != nil {
+		return r, fmt.Errorf("decode the state of backups: %w", err)
+	}
+	return r, nil
+}
+
+// state is a record in decoded form. It is shared, and must not be modified.
+type state struct {
+	*record
+	policy  policy
+	version uint64
+	err     error // the record or its settings are invalid
+}
+
+// current returns the state that this member has applied.
+func (s *backups) current() *state {
+	j := s.journal.State()
+	if cached := s.cached.Load(); cached != nil && cached.version == j.Version {
+		return cached
+	}
+	st := &state{version: j.Version}
+	if st.record, st.err = decodeRecord(j.Record); st.err == nil && st.On {
+		st.policy, st.err = st.Settings.parse()
+	}
+	s.cached.Store(st)
+	return st
+}
+
+// edit is a change of the record that is being prepared.
+type edit struct {
+	*record
+	journal *journal.State // as it is before the change
+	trim    uint64         // see journal.Command
+}
+
+// update calls change with a copy of the record, and replicates the result unless it is the same. It calls
+// change again if another member has changed the record meanwhile.
+func (s *backups) update(ctx context.Context, change func(*edit) error) error {
+	for {
+		j := s.journal.State()
+		r, err := decodeRecord(j.Record)
+		if err != nil {
+			return err
+		}
+		e := &edit{record: r, journal: j}
+		if err := change(e); err != nil {
+			return err
+		}
+		encoded, err := json.Marshal(r)
+		if err != nil || slices.Equal(encoded, j.Record) && e.trim <= j.Start.Seq {
+			return err
+		}
+		command, err := s.journal.Encode(journal.Command{
+			Version: j.Version, Record: encoded, On: r.On, Seed: time.Now().UnixNano(), Trim: e.trim,
+		})
+		if err != nil {
+			return err
+		}
+		if err := service.Propose(ctx, s.Node, s.RequestTimeout, command); !errors.Is(err, journal.ErrStale) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package backups
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/journal"
+)
+
+// maxFileBytes is the amount of changes at which a file is ended, so that a backlog is shipped in steps.
+const maxFileBytes = 64 << 20
+
+// shipper ships the journal for an uploader.
+type shipper struct {
+	*uploader
+	last    archive.File // the last file that this shipper has written
+	backlog bool         // the last file did not take all pending changes
+}
+
+// shipContinuously ships the changes twice in each period of the maximum loss. The other half of the
+// period is for the upload, or for a retry.
+func (u *uploader) shipContinuously(ctx context.Context) {
+	s := shipper{uploader: u}
+	var retry backoff
+	var began time.Time
+	for u.poll(ctx) {
+		large := u.journal.State().Bytes >= min(maxFileBytes, u.policy.MaxPending/4)
+		if retry.over() && (u.hurry.Swap(false) || s.backlog || large || retry.pause > 0 || time.Since(began) >= u.policy.maxLoss/2) {
+			began = time.Now()
+			_ = u.attempt(ctx, taskShip, &retry, s.ship)
+		}
+	}
+}
+
+// ship writes one file of changes, and trims the journal. If nothing has changed, the file is empty. It proves
+// to a restore that there is no gap up to its time.
+func (s *shipper) ship(ctx context.Context) error {
+	until := time.Now()
+	quorumErr := s.readIndex(ctx) // the view then has everything that was acknowledged before until
+	var file archive.File
+	err := s.view(ctx, func(ctx context.Context, v journal.View, r *record) (err error) {
+		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, Now: time.Now(), MaxBytes: maxFileBytes}
+		if r.Shipped != nil {
+			opt.Since = r.Shipped.Time
+		}
+		j := v.Journal()
+		if quorumErr != nil {
+			// The cluster may be lost for good, so what this member has is shipped once. It may not be everything.
+			if r.Shipped == nil || j.End == j.Start || s.last.Name != "" && s.last.From == j.Start {
+				return quorumErr
+			}
+			opt.Until = opt.Since
+		}
+		file, err = archive.WriteChanges(ctx, s.target, v, opt)
+		s.backlog = err == nil && file.To != j.End
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	previous := s.last
+	s.last = file
+	if previous.Name != "" && isEmpty(previous) && previous.To == file.From && previous.Time.Before(file.Time) {
+		_ = s.target.Delete(ctx, previous.Name) // otherwise it expires with the next full backup
+	}
+	if quorumErr != nil {
+		return quorumErr
+	}
+	return s.update(ctx, func(e *edit) {
+		switch {
+		case e.Shipped == nil:
+			e.Inventory.Seq = file.From.Seq
+			e.FullDue = e.FullDue || e.newest() != nil && e.newest().Position.Seq < file.From.Seq
+		case e.Shipped.Position != file.From:
+			e.Inventory.Seq = file.From.Seq
+			from := e.Shipped.Time
+			if e.Gap != nil && !e.endsGap(e.newest()) {
+				from = e.Gap.From
+			}
+			e.Gap = &gap{From: from, To: file.Time, Seq: file.From.Seq}
+		}
+		e.Shipped, e.trim = &point{Position: file.To, Revision: file.Revision, Time: file.Time}, file.To.Seq
+	})
+}
+
+// isEmpty reports whether f is a file of changes that has none.
+func isEmpty(f archive.File) bool { return !f.Full && f.From == f.To }

@@ -1,0 +1,161 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/service"
+)
+
+// status returns the state of the backups. It also works without a quorum, but is not OK then.
+func (s *backups) status(ctx context.Context) Status {
+	ctx, cancel := context.WithTimeout(ctx, 3*s.ElectionTimeout)
+	defer cancel()
+	quorumErr := s.readIndex(ctx)
+	st, now := s.current(), time.Now()
+	out := Status{
+		On: st.On, Settings: st.Settings, Configured: st.Configured, Series: st.Series, Problems: []Problem{},
+		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob,
+	}
+	for _, r := range s.reasons(st, now) {
+		out.Problems = append(out.Problems, Problem{Code: r.Code, Text: r.Text, Next: r.WayOut})
+	}
+	if quorumErr != nil {
+		out.Notes = append(out.Notes, "this member can't reach a quorum, so what it reports may be out of date")
+	}
+	if st.Verified != nil {
+		out.LastFull = &st.Verified.Full
+	}
+	if p := st.Shipped; p != nil {
+		out.Shipped = &archive.Point{Position: p.Position, Revision: p.Revision, Time: p.Time}
+	}
+	if !st.On || st.err != nil {
+		return out
+	}
+	out.NextFull = st.nextFull(st.policy.every, now)
+	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.Verified != nil && !st.isDamaged(st.Verified.Name)
+	if !isShared(st.Markers) {
+		out.Notes = append(out.Notes, notShared)
+	}
+	if g := st.Gap; g != nil && now.Sub(g.To) < st.policy.keep.Window {
+		out.Notes = append(out.Notes, fmt.Sprintf("changes after %s were not backed up; `muster backup list` shows the gap", formatTime(g.From)))
+	}
+	if m, ok := s.Node.Status().Member(st.Uploader); ok {
+		out.Member = m.Name
+		ctx, cancel := context.WithTimeout(ctx, s.ElectionTimeout/2)
+		defer cancel()
+		out.Work, _ = ask[*Work](ctx, s, m.ID, request{Work: true}) // the status is useful without it
+	}
+	return out
+}
+
+func (s *backups) why() []event.Reason { return s.reasons(s.current(), time.Now()) }
+
+// reasons returns what is wrong with the backups. All members return the same texts, so `muster why` shows them once.
+func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
+	if cause := s.notSet.Load(); cause != nil {
+		reasons = append(reasons, diagnose.BackupNotSet(*cause))
+	}
+	if st.err != nil {
+		return append(reasons, diagnose.BackupFailing("this member", "read the settings", st.err.Error()))
+	}
+	if !st.On {
+		return reasons
+	}
+	shared := len(reasons)
+	var last string
+	for _, t := range slices.Sorted(maps.Keys(st.Failures)) {
+		if f := st.Failures[t]; f.Error != last {
+			reasons, last = append(reasons, diagnose.BackupFailing(f.Member, string(t), f.Error)), f.Error
+		}
+	}
+	switch {
+	case st.fullIsLate(now) && st.Verified == nil:
+		reasons = append(reasons, diagnose.BackupNone(formatTime(st.Since)))
+	case st.fullIsLate(now):
+		reasons = append(reasons, diagnose.BackupFullOverdue(formatTime(st.Verified.Time), st.Settings.Every))
+	}
+	switch {
+	case st.shippingIsLate(now):
+		reasons = append(reasons, diagnose.BackupChangesOverdue(formatTime(st.shippedUntil()), st.Settings.MaxLoss))
+	case st.Gap != nil && !st.endsGap(st.Verified):
+		reasons = append(reasons, diagnose.BackupGap(formatTime(st.Gap.From)))
+	}
+	if open := st.openDamage(); len(open) > 0 {
+		text := open[0].Text
+		if len(open) > 1 {
+			text += fmt.Sprintf(" (and %d more)", len(open)-1)
+		}
+		reasons = append(reasons, diagnose.BackupDamaged(text))
+	}
+	for i := range reasons[shared:] {
+		reasons[shared+i].Peer = st.Uploader
+	}
+	return reasons
+}
+
+// lateness is added to each limit, for a change of the uploader and for clocks that differ.
+const lateness = 3 * time.Second
+
+// fullIsLate reports whether the next full backup should have been verified by now.
+func (st *state) fullIsLate(now time.Time) bool {
+	last, grace := st.Since, st.policy.every/4
+	if f := st.Verified; f != nil {
+		grace = max(grace, 2*f.Took)
+		if f.Time.After(last) {
+			last = f.Time
+		}
+	}
+	return now.Sub(last) > st.policy.every+grace+lateness
+}
+
+// shippedUntil returns the time up to which the changes are on the target, or when shipping began.
+func (r *record) shippedUntil() time.Time {
+	if r.Shipped != nil && r.Shipped.Time.After(r.Since) {
+		return r.Shipped.Time
+	}
+	return r.Since
+}
+
+// shippingIsLate reports whether more than the maximum loss is not on the target.
+func (st *state) shippingIsLate(now time.Time) bool {
+	return st.policy.maxLoss > 0 && now.Sub(st.shippedUntil()) > st.policy.maxLoss+lateness
+}
+
+// formatTime formats a time for a message, in a form that --at accepts. It is the same on all members.
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
+
+func (s *backups) gauges(gauge service.Gauge) {
+	st := s.current()
+	gauge("muster_backup_enabled", "Whether the cluster takes backups: 1, or 0.", number(st.On))
+	if !st.On && s.notSet.Load() == nil {
+		return
+	}
+	reasons := s.reasons(st, time.Now())
+	for _, code := range []string{event.CodeBackupFailing, event.CodeBackupOverdue, event.CodeBackupDamaged, event.CodeBackupNotSet} {
+		present := slices.ContainsFunc(reasons, func(r event.Reason) bool { return r.Code == code })
+		gauge("muster_backup_problem", "Whether backups have the problem with this code: 1, or 0.", number(present), "code", code)
+	}
+	gauge("muster_backup_pending_bytes", "Size of the changes that are not on the target yet.", float64(s.journal.State().Bytes))
+	gauge("muster_backup_uploader", "Whether this member takes the backups: 1, or 0.", number(s.uploader.Load() != nil))
+	if f := st.Verified; f != nil {
+		gauge("muster_backup_last_full_timestamp_seconds", "When the newest verified full backup was taken.", float64(f.Time.Unix()))
+		gauge("muster_backup_last_full_bytes", "Size of the newest verified full backup on the target.", float64(f.Bytes))
+	}
+	if p := st.Shipped; p != nil {
+		gauge("muster_backup_shipped_timestamp_seconds", "The time up to which all changes are on the target.", float64(p.Time.Unix()))
+	}
+}
+
+func number(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}

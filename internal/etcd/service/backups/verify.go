@@ -1,0 +1,160 @@
+package backups
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/journal"
+)
+
+// verifyUploaded verifies the full backup that was uploaded last. If it is damaged, another one is due.
+func (u *uploader) verifyUploaded(ctx context.Context) error {
+	f, began := *u.current().Uploaded, time.Now()
+	series, err := u.list(ctx)
+	if err != nil {
+		return err
+	}
+	file := archive.File{}
+	if i := slices.IndexFunc(series.Fulls, func(listed archive.File) bool { return listed.Name == f.Name }); i >= 0 {
+		file = series.Fulls[i]
+		f.Checked, err = u.verifyFull(ctx, &f, file)
+	} else {
+		file.Name, err = f.Name, fmt.Errorf("%w: %s is missing after its upload", archive.ErrDamaged, f.Name)
+	}
+	if errors.Is(err, archive.ErrDamaged) {
+		return errors.Join(err, u.update(ctx, func(e *edit) {
+			e.addDamage(damage{Name: file.Name, Tag: file.Tag, Text: errorText(err), Found: time.Now()})
+		}))
+	}
+	if err != nil {
+		return err
+	}
+	u.files[file.Name] = &knownFile{File: file, read: time.Now()}
+	f.Took += time.Since(began)
+	u.Log.Info("took and verified a full backup", "file", f.Name, "revision", f.Revision, "bytes", f.Bytes, "took", f.Took)
+	return u.update(ctx, func(e *edit) {
+		e.Uploaded, e.Verified = nil, &f
+		e.NowJob.end(f.Job, fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked), nil)
+	})
+}
+
+// verifyFull restores a full backup if this member can, and otherwise reads it. It returns what was checked.
+func (u *uploader) verifyFull(ctx context.Context, f *full, file archive.File) (checked string, err error) {
+	hash := "the hash of " + f.Member
+	if f.Agreed != "" {
+		hash += " and " + f.Agreed
+	}
+	obstacle := "the members can't decrypt it"
+	if !f.Summary.Encrypted {
+		only := &archive.Series{Name: u.series, Fulls: []archive.File{file}}
+		_, err := u.restoreAndCompare(ctx, only, f.Position, f.Summary.Hash)
+		if !errors.Is(err, syscall.ENOSPC) {
+			return "read back, restored and compared with " + hash, err
+		}
+		obstacle = "the disk of " + u.self.Name + " has no room for that"
+	}
+	u.progressOf("reading a full backup back")
+	summary, err := archive.Check(ctx, u.target, file)
+	if err == nil && summary != f.Summary {
+		err = fmt.Errorf("%w: %s is not the file that was uploaded", archive.ErrDamaged, file.Name)
+	}
+	return fmt.Sprintf("written from data with %s, read back and compared with its checksum; not restored, because %s", hash, obstacle), err
+}
+
+// restoreAndCompare restores the state at a position in a scratch directory, and compares its hash with want.
+func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at journal.Position, want uint32) (archive.Verified, error) {
+	scratch, err := u.Store.MkdirTemp()
+	if err != nil {
+		return archive.Verified{}, err
+	}
+	defer os.RemoveAll(scratch)
+	opt := archive.ReadOptions{Progress: u.progressOf("restoring a backup to verify it")}
+	v, err := archive.Verify(ctx, u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
+	if err == nil && (v.Position != at || v.Hash.Sum != want) {
+		err = fmt.Errorf("%w: revision %d has the hash %08x when it is restored, but %08x in the cluster",
+			archive.ErrDamaged, v.Revision, v.Hash.Sum, want)
+	}
+	return v, err
+}
+
+// verifyOnRequest runs the job of `muster backup verify` for the requests up to number n.
+func (u *uploader) verifyOnRequest(ctx context.Context, n uint64) {
+	var result string
+	err := u.scrub(ctx, true)
+	if err == nil {
+		result, err = u.verifyNewest(ctx)
+		result = fmt.Sprintf("%s has read all %d files back and compared them with their checksums. %s", u.self.Name, len(u.files), result)
+	}
+	if ctx.Err() != nil || errors.Is(err, errReplaced) {
+		return // the next uploader runs the job
+	}
+	_ = u.update(ctx, func(e *edit) { // if this fails, the job is run again
+		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
+			e.addDamage(damage{Text: errorText(err), Found: time.Now()})
+		}
+		if open := e.openDamage(); len(open) > 0 {
+			err = errors.New(open[0].Text)
+		}
+		e.VerifyJob.end(n, result, err)
+	})
+}
+
+// verifyNewest restores the cluster's current state from the target, and returns what was checked.
+func (u *uploader) verifyNewest(ctx context.Context) (string, error) {
+	newest := u.current().Verified
+	if len(u.policy.Recipients) > 0 || newest.Summary.Encrypted {
+		return "Nothing was restored, because the members can't decrypt backups: `muster backup verify --identity KEYFILE` does that.", nil
+	}
+	at, hash := newest.Position, newest.Summary.Hash
+	if u.policy.maxLoss > 0 {
+		var err error
+		if at, hash, err = u.hashAndShip(ctx); err != nil {
+			return "", err
+		}
+	}
+	series, err := u.list(ctx)
+	if err != nil {
+		return "", err
+	}
+	v, err := u.restoreAndCompare(ctx, series.Without(u.isDamaged), at, hash)
+	switch {
+	case errors.Is(err, syscall.ENOSPC):
+		return "", fmt.Errorf("%s has no room to restore a backup; `muster backup verify --from TARGET` does that elsewhere: %w", u.self.Name, err)
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fmt.Errorf("%w: %w", archive.ErrDamaged, err)
+	}
+	return fmt.Sprintf("It has restored revision %d (keys: %d) from a full backup and %d files of changes, and found the cluster's hash.",
+		v.Revision, v.Keys, v.Changes), err
+}
+
+// hashAndShip returns the current position and hash of the store, once that position is on the target.
+func (u *uploader) hashAndShip(ctx context.Context) (at journal.Position, hash uint32, err error) {
+	if err := u.readIndex(ctx); err != nil {
+		return at, 0, err
+	}
+	err = u.view(ctx, func(ctx context.Context, v journal.View, _ *record) (err error) {
+		at = v.Journal().End
+		u.hurry.Store(true)
+		hash, err = v.Versions(ctx, func(etcdsnap.Change) error { return nil }, u.progressOf("computing the cluster's hash"))
+		return err
+	})
+	u.progressOf("shipping the pending changes")
+	for err == nil && u.poll(ctx) {
+		st := u.current()
+		if st.Shipped != nil && st.Shipped.Position.Seq >= at.Seq {
+			return at, hash, nil
+		}
+		if f, failed := st.Failures[taskShip]; failed {
+			err = fmt.Errorf("%s can't %s: %s", f.Member, taskShip, f.Error)
+		}
+	}
+	return at, 0, errors.Join(err, ctx.Err())
+}

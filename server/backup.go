@@ -1,0 +1,66 @@
+package server
+
+import (
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/service/backups"
+	"github.com/musterhq/muster/internal/etcd/target"
+)
+
+// Backup configures the cluster's backups; see docs/backup.md. The settings belong to the cluster. A
+// member that starts makes its own settings those of the cluster, unless they were the last that a member
+// has applied. So `muster backup set` overrides them until they change. The zero value changes nothing, and
+// does not switch backups off.
+type Backup struct {
+	// To is the target: the absolute path of a directory, or s3://bucket/prefix. Credentials for S3 come
+	// from the environment of each member.
+	To string
+	// S3Endpoint is the URL of an S3-compatible server. Default: the environment, or AWS.
+	S3Endpoint string
+	// S3Region is the region of the bucket. Default: the environment, or what the server says.
+	S3Region string
+	// S3PathStyle puts the bucket in the path of requests, not in the host name.
+	S3PathStyle bool
+	// S3CAFile is a PEM file, on every member, with the authority of the server's certificate.
+	S3CAFile string
+
+	// Every is the time between two full backups. Default: 1 h.
+	Every time.Duration
+	// Keep is the retention policy. Default: "24h,7d,4w", which keeps every moment of 24 hours, one backup
+	// for each of 7 days, and one for each of 4 weeks.
+	Keep string
+	// MaxLoss is the time within which a change reaches the target. If it is negative, only full backups
+	// are taken. Default: 10 s.
+	MaxLoss time.Duration
+	// MaxPendingBytes bounds the changes that are kept for an unavailable target after they were
+	// compacted. Default: 1 GiB.
+	MaxPendingBytes int64
+	// EncryptTo lists public keys of age (age-encryption.org), each of whose private keys can restore the
+	// backups. Default: no encryption.
+	EncryptTo []string
+}
+
+// settings returns b in the form of the service, or nil if b is the zero value.
+func (b Backup) settings() *backups.Settings {
+	s := &backups.Settings{
+		Config: target.Config{Location: b.To, Endpoint: b.S3Endpoint, Region: b.S3Region, PathStyle: b.S3PathStyle, CAFile: b.S3CAFile},
+		Every:  backups.FormatDuration(b.Every), MaxLoss: backups.FormatDuration(b.MaxLoss),
+		Keep: b.Keep, MaxPending: b.MaxPendingBytes, Recipients: b.EncryptTo,
+	}
+	if b.MaxLoss < 0 {
+		s.MaxLoss = backups.MaxLossOff
+	}
+	if s.Equal(backups.Settings{}) {
+		return nil
+	}
+	return s
+}
+
+func (b Backup) validate() error {
+	if s := b.settings(); s != nil {
+		if err := s.Check(); err != nil {
+			return invalid("backups (--backup-to and the like): %w", err)
+		}
+	}
+	return nil
+}
