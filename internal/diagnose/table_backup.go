@@ -10,7 +10,7 @@ var (
 	BackupNone = reason[func(since string) Reason](event.CodeBackupOverdue,
 		"no full backup has been taken and verified since backups were set at {since}",
 		"check with `muster backup status`; `muster backup now` takes one, or says why it can't")
-	BackupFullOverdue = reason[func(last, every string) Reason](event.CodeBackupOverdue,
+	BackupFullOverdue = reason[func(every, last string) Reason](event.CodeBackupOverdue,
 		"a full backup is due every {every}, but the last verified one is from {last}",
 		"check with `muster backup status`; `muster backup now` takes one, or says why it can't")
 	BackupChangesOverdue = reason[func(until, maxLoss string) Reason](event.CodeBackupOverdue,

@@ -79,7 +79,7 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	case st.fullIsLate(now) && st.Verified == nil:
 		reasons = append(reasons, diagnose.BackupNone(formatTime(st.Since)))
 	case st.fullIsLate(now):
-		reasons = append(reasons, diagnose.BackupFullOverdue(formatTime(st.Verified.Time), st.Settings.Every))
+		reasons = append(reasons, diagnose.BackupFullOverdue(st.Settings.Every, formatTime(st.Verified.Time)))
 	}
 	switch {
 	case st.shippingIsLate(now):
