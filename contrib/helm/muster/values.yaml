@@ -24,6 +24,30 @@ persistence:
   size: 8Gi
   storageClass: ""  # default: the default class
 
+# Backups that the cluster takes and verifies itself. Removing these values doesn't switch
+# them off; `muster backup off` does.
+backup:
+  to: ""              # s3://BUCKET/PREFIX, or a directory such as /var/backups/muster
+  every: ""           # the time between two full backups; default: 1h
+  keep: ""            # default: 24h,7d,4w
+  maxLoss: ""         # the longest time until a change is on the target, or off; default: 10s
+  maxPendingBytes: 0  # the changes that may wait for the target; default: 1 GiB
+  encryptTo: []       # public keys of age
+  # For a directory: a PersistentVolumeClaim with the access mode ReadWriteMany. All pods mount
+  # it at backup.to.
+  existingClaim: ""
+  s3:
+    endpoint: ""  # default: AWS
+    region: ""
+    pathStyle: false
+    # A Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if needed,
+    # AWS_SESSION_TOKEN. A pod reads it when it starts.
+    existingSecret: ""
+    # A Secret or a ConfigMap with the certificate of a private authority, under the key caKey.
+    caSecret: ""
+    caConfigMap: ""
+    caKey: ca.crt
+
 resources:
   requests:
     cpu: 100m

@@ -277,6 +277,7 @@ func allOptions(t *testing.T, r *release) {
 	for name, values := range map[string]string{
 		strings.Repeat("x", 53): "replicas=0",
 		"token":                 "token.enabled=true,token.existingSecret=a",
+		"claim":                 "backup.to=/backups,backup.existingClaim=a,backup.s3=null",
 		"ports": "token.enabled=true,token.plainClients=true,token.extraPort=2479," +
 			"tls.enabled=false,tls.clientAuth=false,tls.certManager.issuerRef=null",
 		"own": "tls.serverSecret=a,tls.peerSecret=b,monitoring.podMonitor.enabled=false,monitoring.serviceMonitor.enabled=true,antiAffinity=none,zones.label=",

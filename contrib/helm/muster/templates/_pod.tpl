@@ -4,6 +4,8 @@
 {{- $tls := .Values.tls }}
 {{- $token := .Values.token | default dict }}
 {{- $tokenFile := empty $token.existingSecret | ternary "/var/lib/muster/token" "/etc/muster/token/token" }}
+{{- $backup := .Values.backup | default dict }}
+{{- $s3 := $backup.s3 | default dict }}
 {{- $host := print "$(POD_NAME)." (include "muster.domain" .) }}
 {{- $url := printf "%s://%s:2379" (include "muster.scheme" .) $host }}
 {{- $affinity := deepCopy (.Values.affinity | default dict) }}
@@ -109,6 +111,13 @@ spec:
         - {name: MUSTER_CERT, value: /etc/muster/server/tls.crt}
         - {name: MUSTER_KEY, value: /etc/muster/server/tls.key}
         {{- end }}
+        {{- if $s3.existingSecret }}
+        # A member must start even if its backups can't work, so the Secret is optional.
+        {{- range list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" "AWS_SESSION_TOKEN" }}
+        - name: {{ . }}
+          valueFrom: {secretKeyRef: {name: {{ quote $s3.existingSecret }}, key: {{ . }}, optional: true}}
+        {{- end }}
+        {{- end }}
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -156,6 +165,12 @@ spec:
         - {name: server-tls, mountPath: /etc/muster/server, readOnly: true}
         - {name: peer-tls, mountPath: /etc/muster/peer, readOnly: true}
         {{- end }}
+        {{- if $backup.existingClaim }}
+        - {name: backups, mountPath: {{ clean $backup.to | quote }}}
+        {{- end }}
+        {{- if or $s3.caSecret $s3.caConfigMap }}
+        - {name: backup-ca, mountPath: /etc/muster/backup-ca, readOnly: true}
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -175,6 +190,18 @@ spec:
     - name: peer-tls
       secret:
         secretName: {{ $tls.peerSecret | default (print $name "-peer-tls") | quote }}
+    {{- end }}
+    {{- with $backup.existingClaim }}
+    - name: backups
+      persistentVolumeClaim: {claimName: {{ quote . }}}
+    {{- end }}
+    {{- with $s3.caSecret }}
+    - name: backup-ca
+      secret: {secretName: {{ quote . }}, optional: true}
+    {{- end }}
+    {{- with $s3.caConfigMap }}
+    - name: backup-ca
+      configMap: {name: {{ quote . }}, optional: true}
     {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}

@@ -7,6 +7,7 @@
 {{- fail "the values under tls have no effect without tls.enabled=true" }}
 {{- end }}
 {{- include "muster.checkToken" . }}
+{{- include "muster.checkBackup" . }}
 {{- $pod := include "muster.pod" . }}
 {{- $checksum := fromYaml $pod | toJson | sha256sum }}
 {{- include "muster.checkRollout" (list . $checksum) -}}

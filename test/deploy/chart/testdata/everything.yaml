@@ -7,6 +7,10 @@ config:
   cors: ["https://a.example", "https://b.example"]
   zone: 'a: "b" #$(POD_NAME)'
 persistence: {size: 20Gi, storageClass: fast}
+backup:
+  to: s3://bucket/prefix
+  maxLoss: 5s
+  s3: {endpoint: "https://s3.example", pathStyle: true, existingSecret: s3, caConfigMap: roots}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 joinToken: {existingSecret: token}
 tls:

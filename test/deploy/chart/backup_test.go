@@ -1,0 +1,76 @@
+//go:build deploy && linux
+
+package chart
+
+import (
+	"strings"
+	"testing"
+)
+
+const backupVolume = "extraVolumes: [{name: nfs, nfs: {server: nfs.example, path: /}}, {name: tmp, emptyDir: {}}]\n"
+
+func TestBackupValuesAreRendered(t *testing.T) {
+	for values, wants := range map[string][]string{
+		`backup:
+  to: s3://bucket/$(POD_NAME)
+  every: 1d
+  keep: 2d,8w
+  maxLoss: off
+  maxPendingBytes: 8589934592
+  encryptTo: [age1a, age1b]
+  s3: {endpoint: "https://s3.example", region: north, pathStyle: true, existingSecret: "1", caSecret: ca}`: {
+			`"--backup-to=s3://bucket/$$(POD_NAME)"`, `"--backup-every=1d"`, `"--backup-keep=2d,8w"`, `"--backup-max-loss=off"`,
+			`"--backup-max-pending=8589934592"`, `"--backup-encrypt-to=age1a,age1b"`, `"--backup-s3-endpoint=https://s3.example"`,
+			`"--backup-s3-region=north"`, `"--backup-s3-path-style=true"`, `"--backup-s3-ca-file=/etc/muster/backup-ca/ca.crt"`,
+			`{secretKeyRef: {name: "1", key: AWS_ACCESS_KEY_ID, optional: true}}`, `key: AWS_SECRET_ACCESS_KEY`,
+			`{name: backup-ca, mountPath: /etc/muster/backup-ca, readOnly: true}`, `secret: {secretName: "ca", optional: true}`,
+		},
+		`backup: {to: "s3://bucket", maxLoss: "off", s3: {caConfigMap: roots, caKey: all.pem}}`: {
+			`"--backup-max-loss=off"`, `"--backup-s3-ca-file=/etc/muster/backup-ca/all.pem"`, `configMap: {name: "roots", optional: true}`,
+		},
+		`backup: {to: /backups/, maxLoss: 2s, existingClaim: shared}`: {
+			`"--backup-max-loss=2s"`, `{name: backups, mountPath: "/backups"}`, `persistentVolumeClaim: {claimName: "shared"}`,
+		},
+		backupVolume + "extraVolumeMounts: [{name: nfs, mountPath: /mnt/nfs/}, {name: tmp, mountPath: /mnt}]\nbackup: {to: /mnt/nfs/a}": {
+			`"--backup-to=/mnt/nfs/a"`,
+		},
+		`backup: {s3: {existingSecret: s3}}`: {`key: AWS_ACCESS_KEY_ID`}, // for `muster backup set`
+		`backup: null`:                       {`--statefulset`},
+	} {
+		out := run(t, values, "helm", "template", chartDir, "--values=-")
+		for _, want := range wants {
+			if !strings.Contains(out, want) {
+				t.Errorf("the manifests don't contain %s, with these values:\n%s", want, values)
+			}
+		}
+	}
+}
+
+func TestWrongBackupValuesAreRefused(t *testing.T) {
+	mounted := func(mount string) string {
+		return backupVolume + "extraVolumeMounts: [" + mount + "]\nbackup: {to: /mnt/backups}"
+	}
+	for values, want := range map[string]string{
+		`backup: {every: 1h}`:                                          "without backup.to",
+		`backup: {maxLoss: off}`:                                       "without backup.to",
+		`backup: {existingClaim: a}`:                                   "without backup.to",
+		`backup: {to: backups}`:                                        "/backup/to",
+		`backup: {to: "s3://b", every: hourly}`:                        "/backup/every",
+		`backup: {to: "s3://b", maxLoss: true}`:                        "/backup/maxLoss",
+		`backup: {to: "s3://b", encryptTo: [AGE-SECRET-KEY-1]}`:        "/backup/encryptTo",
+		`backup: {to: "s3://b", existingClaim: a}`:                     "not a directory",
+		`backup: {to: "s3://b", s3: {caSecret: a, caConfigMap: b}}`:    "either",
+		`backup: {to: /b, existingClaim: a, s3: {region: north}}`:      "is a directory",
+		`backup: {to: /var/lib/muster/backups}`:                        "overlaps",
+		`backup: {to: /var, existingClaim: a}`:                         "overlaps",
+		`backup: {to: /backups}`:                                       "no writable volume",
+		`config: {backup-to: /backups}`:                                "values under backup",
+		mounted(`{name: tmp, mountPath: /mnt}`):                        "no writable volume",
+		mounted(`{name: nfs, mountPath: /mnt/back}`):                   "no writable volume",
+		mounted(`{name: nfs, mountPath: /mnt/backups, readOnly: yes}`): "no writable volume",
+	} {
+		if out, err := try(values, "helm", "template", chartDir, "--values=-"); err == nil || !strings.Contains(out, want) {
+			t.Errorf("%s: got error %v, want one about %q", values, err, want)
+		}
+	}
+}
