@@ -294,6 +294,59 @@ groups:
             Run `muster why` against that member, and fix the error that it shows. The member retries by
             itself.
 
+      - alert: MusterBackupFailing
+        expr: |
+          group by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="backup_failing"} > 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups fail.
+          description: "{{ $labels.job }} cannot write or verify its backups."
+          runbook: >-
+            Run `muster backup status` to see the error. Check that the target can be reached and has room,
+            and that the credentials of every member are valid. The cluster retries by itself.
+
+      # All members must agree, because a member that is cut off does not learn of new backups.
+      - alert: MusterBackupOverdue
+        expr: |
+          min by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="backup_overdue"}) > 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: The newest backup is too old.
+          description: "The backups of {{ $labels.job }} are older than their settings allow, so a restore would lose more data than planned."
+          runbook: >-
+            Run `muster backup status` to see the newest restore point and what holds up the next. Until
+            backups work again, save a copy with `muster snapshot save`.
+
+      - alert: MusterBackupDamaged
+        expr: |
+          group by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="backup_damaged"} > 0)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Files of the backups are damaged or missing.
+          description: "Some moments of {{ $labels.job }} can no longer be restored, because files on the target are damaged or missing."
+          runbook: >-
+            The cluster takes a new full backup by itself. Run `muster backup status` to see the files, and
+            find out what has changed them. Then run `muster backup dismiss`.
+
+      - alert: MusterBackupNotSet
+        expr: |
+          group by (cluster, namespace, job) (muster_backup_problem{job=~".*muster.*", code="backup_not_set"} > 0)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The configured backups are not in effect.
+          description: "A member of {{ $labels.job }} cannot apply the backup settings of its configuration."
+          runbook: >-
+            Run `muster why` to see the cause. Correct the settings or the target, or finish the upgrade of
+            all members. The member retries by itself.
+
       - alert: MusterRequestsFailing
         expr: |
           sum by (cluster, namespace, job) (rate(grpc_server_handled_total{

@@ -33,6 +33,7 @@ const firing = `ALERTS{alertname!~".*Slow|.*Durations|.*LeaderChanges|MusterDisk
 // cluster is three members that use every feature with metrics of its own.
 type cluster struct {
 	program string
+	backups string // the directory
 	ca      *testcert.Authority
 	cert    testcert.Pair
 	members []*testproc.Member
@@ -42,7 +43,7 @@ type cluster struct {
 func startCluster(t *testing.T) *cluster {
 	dir, addrs := t.TempDir(), loopback.Addrs(t, 9)
 	c := &cluster{
-		program: filepath.Join(dir, "muster"), ca: testcert.New(t, "ca"),
+		program: filepath.Join(dir, "muster"), backups: t.TempDir(), ca: testcert.New(t, "ca"),
 		members: testproc.Members(dir, addrs[:6], "n1", "n2", "n3"), metrics: addrs[6:],
 	}
 	c.cert = c.ca.Issue("member", -time.Hour, 30*24*time.Hour)
@@ -58,7 +59,7 @@ func (c *cluster) start(t *testing.T, i int) {
 	m := c.members[i]
 	check(t, m.Start(c.program, append(m.MusterArgs(c.members),
 		"--listen-metrics", c.metrics[i], "--metrics", "extensive", "--quota-backend-bytes", "8000000000",
-		"--audit-log", os.DevNull,
+		"--audit-log", os.DevNull, "--backup-to", c.backups,
 		"--peer-tls-cert", c.cert.Cert, "--peer-tls-key", c.cert.Key, "--peer-tls-ca", c.ca.File)...))
 }
 
@@ -124,6 +125,7 @@ func TestAlertsAndDashboardsFollowTheCluster(t *testing.T) {
 	p.finds(t, "sum(etcd_server_has_leader) == 3")
 	c.sendRequests(t)
 	p.finds(t, "min(increase(etcd_mvcc_put_total[5m])) > 20")
+	p.finds(t, "count(muster_backup_last_full_bytes) == 3")
 	checkEtcdSeries(t, p)
 	shows("Members down", 0)
 	shows("Failures tolerated", 1)
@@ -161,6 +163,10 @@ func TestAlertsAndDashboardsFollowTheCluster(t *testing.T) {
 	t.Log("a certificate is about to expire")
 	c.ca.Renew(c.cert, "member", -time.Hour, 24*time.Hour)
 	p.finds(t, `ALERTS{alertname="MusterCertificateExpiring", flag="peer-tls-cert"}`)
+
+	t.Log("the directory of the backups is gone")
+	check(t, os.Rename(c.backups, c.backups+".gone"))
+	p.finds(t, `ALERTS{alertname="MusterBackupFailing"}`)
 
 	t.Log("all members are killed")
 	for _, m := range c.members {

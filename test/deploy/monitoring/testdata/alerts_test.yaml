@@ -746,6 +746,106 @@ tests:
                 Look for clients that do not close their connections, or raise the limit (LimitNOFILE in
                 systemd).
 
+  - name: MusterBackupFailing fires once for the affected cluster, and ends with the problem
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="backup_failing"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="backup_failing"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_failing"}
+        values: 0x90
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_damaged"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterBackupFailing, eval_time: 9m, exp_alerts: []}
+      - alertname: MusterBackupFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: warning}
+            exp_annotations:
+              summary: Backups fail.
+              description: muster cannot write or verify its backups.
+              runbook: >-
+                Run `muster backup status` to see the error. Check that the target can be reached and has
+                room, and that the credentials of every member are valid. The cluster retries by itself.
+      - {alertname: MusterBackupFailing, eval_time: 61m, exp_alerts: []}
+
+  - name: MusterBackupOverdue fires once for the affected cluster, and ends with the problem
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="backup_overdue"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="backup_overdue"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_overdue"}
+        values: 0x90
+      - series: muster_backup_problem{job="muster", namespace="b", instance="cut-off", code="backup_overdue"}
+        values: 1x90
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_damaged"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterBackupOverdue, eval_time: 14m, exp_alerts: []}
+      - alertname: MusterBackupOverdue
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: critical}
+            exp_annotations:
+              summary: The newest backup is too old.
+              description: The backups of muster are older than their settings allow, so a restore would lose more data than planned.
+              runbook: >-
+                Run `muster backup status` to see the newest restore point and what holds up the next. Until
+                backups work again, save a copy with `muster snapshot save`.
+      - {alertname: MusterBackupOverdue, eval_time: 61m, exp_alerts: []}
+
+  - name: MusterBackupDamaged fires once for the affected cluster, and ends with the problem
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="backup_damaged"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="backup_damaged"}
+        values: 1x59 0x30
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_damaged"}
+        values: 0x90
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_failing"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterBackupDamaged, eval_time: 0m, exp_alerts: []}
+      - alertname: MusterBackupDamaged
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: warning}
+            exp_annotations:
+              summary: Files of the backups are damaged or missing.
+              description: Some moments of muster can no longer be restored, because files on the target are damaged or missing.
+              runbook: >-
+                The cluster takes a new full backup by itself. Run `muster backup status` to see the files,
+                and find out what has changed them. Then run `muster backup dismiss`.
+      - {alertname: MusterBackupDamaged, eval_time: 61m, exp_alerts: []}
+
+  - name: MusterBackupNotSet fires once for the affected cluster, and ends with the problem
+    interval: 1m
+    input_series:
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n1", code="backup_not_set"}
+        values: 1x59 stale
+      - series: muster_backup_problem{job="muster", namespace="a", instance="n2", code="backup_not_set"}
+        values: 1x59 stale
+      - series: muster_backup_problem{job="muster", namespace="b", instance="n1", code="backup_damaged"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: MusterBackupNotSet, eval_time: 29m, exp_alerts: []}
+      - alertname: MusterBackupNotSet
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {job: muster, namespace: a, severity: warning}
+            exp_annotations:
+              summary: The configured backups are not in effect.
+              description: A member of muster cannot apply the backup settings of its configuration.
+              runbook: >-
+                Run `muster why` to see the cause. Correct the settings or the target, or finish the upgrade
+                of all members. The member retries by itself.
+      - {alertname: MusterBackupNotSet, eval_time: 61m, exp_alerts: []}
+
   - name: MusterAuditRecordsLost fires after a loss, also one before the first scrape
     interval: 1m
     input_series:
