@@ -2,6 +2,7 @@
 
 import { signIn } from "./account.js";
 import { authorization, needsSignIn, RequestError } from "./api.js";
+import { backupLine } from "./backups.js";
 import { button, byId, el, fact, fill, icon, notice, update } from "./dom.js";
 import { clock, number } from "./format.js";
 import { clusterHealth, committed, leaderOf, reasons, voters } from "./health.js";
@@ -23,6 +24,8 @@ const timeoutMs = 10_000;
 let view;
 /** @type {import("./members.js").Disk[]} */
 let disks = [];
+/** @type {import("./backups.js").Backups | undefined} Undefined if the last request for them failed. */
+let backups;
 let lastResponse = new Date();
 /** The number of the last request for the status, and of the last one whose response was shown. */
 const requests = { sent: 0, shown: 0 };
@@ -32,6 +35,7 @@ export function watchCluster() {
   poll(statusIntervalMs, loadStatus, maxStatusRequests);
   poll(detailsIntervalMs, async () => showEvents(await getJSON("v1/events")));
   poll(detailsIntervalMs, async () => (disks = await getJSON("v1/disk?cluster=1")));
+  poll(detailsIntervalMs, async () => (backups = await getJSON("v1/backup").catch(() => undefined)));
 }
 
 /**
@@ -124,6 +128,7 @@ function show(view) {
     el("div", `verdict ${tone}`, icon(tone), el("div", {}, el("h1", {}, label), el("p", "muted", detail))),
     facts(view),
     ports(view),
+    !view.offline && backups && el("dl", "facts line", fact("Backups", ...withCode(backupLine(backups, Date.now())))),
   );
   update(byId("members"), membersTable(view, disks));
   update(byId("reasons"), reasonList(view));
@@ -152,12 +157,7 @@ function facts(view) {
  */
 function ports({ offline, status: { protection } }) {
   if (offline || !protection?.clients || !protection.peers) return "";
-  return el(
-    "dl",
-    "facts ports",
-    fact("Client port", protection.clients.text),
-    fact("Peer port", protection.peers.text),
-  );
+  return el("dl", "facts line", fact("Client port", protection.clients.text), fact("Peer port", protection.peers.text));
 }
 
 /** @param {View} view */
