@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -78,5 +79,24 @@ func TestProgramNamedEtcd(t *testing.T) {
 	cmd.Env = append(os.Environ(), "MUSTER=echo")
 	if out, err := cmd.CombinedOutput(); err != nil || string(out) != "serve --etcd-flags --name a b\n" {
 		t.Errorf("%s, %v", out, err)
+	}
+}
+
+func TestBackupVariablesWorkWithEtcdsFlagsAndInTheImage(t *testing.T) {
+	for _, line := range []string{"etcd --name a", "entrypoint", "entrypoint serve --single"} {
+		env := map[string]string{"MUSTER_CONTAINER": "true", "MUSTER_BACKUP_TO": "s3://bucket", "MUSTER_BACKUP_EVERY": "2d"}
+		words := strings.Fields(line)
+		args, _ := container.Command(words[0], words[1:], env)
+		var etcd *container.Settings
+		if args = etcdArgs(args); args[0] == etcdCommand {
+			etcd = &container.Settings{Env: env}
+		}
+		flags, _, err := parseServe(args[1:], env, etcd)
+		if err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+		if cfg, err := flags.ServerConfig(nil); err != nil || cfg.Backup.To != "s3://bucket" || cfg.Backup.Every != 48*time.Hour {
+			t.Errorf("%s: %+v, %v", line, cfg.Backup, err)
+		}
 	}
 }

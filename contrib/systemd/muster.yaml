@@ -36,6 +36,27 @@ data-dir: /var/lib/muster/data
 # Records who did what, in one line of JSON for each request.
 # audit-log: /var/log/muster/audit.log
 
+# Backups, with the same settings on all members. The service can write to a directory in
+# /var/backups. Create it, and mount storage there that all members share:
+#
+#   install -d -o muster -g muster -m 700 /var/backups/muster
+#
+# backup-to: /var/backups/muster
+# backup-every: 1h
+# backup-keep: 24h,7d,4w
+# backup-max-loss: 10s
+# backup-max-pending: 1073741824
+# backup-encrypt-to: age1...
+#
+# For S3, put the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... into
+# /etc/muster/environment, with mode 600. The last four keys are for servers other than AWS.
+#
+# backup-to: s3://BUCKET/PREFIX
+# backup-s3-endpoint: https://s3.example.org
+# backup-s3-region: us-east-1
+# backup-s3-path-style: true
+# backup-s3-ca-file: /etc/muster/s3-ca.crt
+
 # TLS with your own certificates instead of the token. The user muster must be able to read them.
 # tls-cert: /etc/muster/server.crt
 # tls-key: /etc/muster/server.key

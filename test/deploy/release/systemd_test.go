@@ -169,3 +169,18 @@ func TestDebianPackageKeepsDataAndConfiguration(t *testing.T) {
 	m.run(installDeb + "; systemctl start muster")
 	m.await("hello", "muster get greeting")
 }
+
+// TestSandboxAllowsBackups follows the comments of the configuration file.
+func TestSandboxAllowsBackups(t *testing.T) {
+	if !isolated(t, "systemd-nspawn", "pgrep") {
+		return
+	}
+	m := boot(t, "m1")
+	m.run(installArchive)
+	m.run(`install -d -o muster -g muster -m 700 /var/backups/muster
+		sed -i '/backup-to: \/\|backup-every:\|backup-keep:\|backup-max-/s/^# //' /etc/muster/muster.yaml
+		install -m 600 /dev/null /etc/muster/environment; echo AWS_ACCESS_KEY_ID=example >/etc/muster/environment
+		systemctl start muster`)
+	m.await("", "muster backup verify")
+	contains(t, m.run("cat /proc/$(systemctl show --value -p MainPID muster)/environ"), "AWS_ACCESS_KEY_ID=example")
+}

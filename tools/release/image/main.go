@@ -56,11 +56,11 @@ var links = map[string]string{
 	"/opt/bitnami/scripts/etcd/run.sh":         binMuster,
 }
 
-// writable lists the directories where deployments of etcd usually mount volumes. A new
-// named volume inherits the directory's mode, so the container can run as any user.
+// writable lists the directories where deployments of etcd usually mount volumes, and one for backups.
+// A new named volume inherits the directory's mode, so the container can run as any user.
 var writable = []string{
 	home, "/tmp", "/bitnami/etcd", "/bitnami/etcd/data", "/data", "/default.etcd",
-	"/etcd", "/etcd-data", "/etcd_data", "/var/etcd", "/var/lib/etcd",
+	"/etcd", "/etcd-data", "/etcd_data", "/var/etcd", "/var/lib/etcd", "/var/backups/muster",
 }
 
 func main() {

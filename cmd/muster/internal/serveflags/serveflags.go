@@ -53,6 +53,7 @@ var common = []string{
 	"tls-cert", "tls-key", "tls-ca", "tls-client-auth", "auto-tls",
 	"auth-token", "audit-log",
 	"quota-backend-bytes", "auto-compaction-mode", "auto-compaction-retention",
+	"backup-to", "backup-every", "backup-keep",
 	"heartbeat-interval", "election-timeout",
 	"enable-distributed-tracing",
 	"log-level", "log-format", "log-outputs", "config", "etcd-flags",
@@ -71,6 +72,7 @@ var groups = []struct {
 	{"TLS for clients", (*Flags).registerTLS},
 	{"Authentication (docs/security.md)", (*Flags).registerAuth},
 	{"Limits and history of keys", (*Flags).registerStore},
+	{"Backups (docs/backup.md)", (*Flags).registerBackup},
 	{"Timing, snapshots and checks", (*Flags).registerTiming},
 	{"Traces (docs/monitoring.md)", (*Flags).registerTracing},
 	{"Log and configuration", (*Flags).registerLog},
@@ -321,7 +323,10 @@ func (f *Flags) ServerConfig(log *slog.Logger) (server.Config, error) {
 	case cfg.Limits.ResponseBytes < 1<<20:
 		return cfg, fmt.Errorf("--response-memory-bytes %d: must be at least 1048576 (1 MiB)", cfg.Limits.ResponseBytes)
 	}
-	var err error
+	err := f.checkBackup()
+	if err != nil {
+		return cfg, err
+	}
 	if n.Name, n.DataDir, err = Defaults(n.Name, n.DataDir); err != nil {
 		return cfg, err
 	}
