@@ -1,0 +1,170 @@
+package archive
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/journal"
+)
+
+// Point is a state of a cluster.
+type Point struct {
+	Position journal.Position `json:"-"`
+	Revision int64            `json:"revision"`
+	Time     time.Time        `json:"time"`
+}
+
+// Window is a period of which every moment can be restored. It begins with a full backup.
+type Window struct {
+	First Point `json:"first"`
+	Last  Point `json:"last"`
+}
+
+// Windows returns the periods that the files cover, oldest first. No moment between two can be restored.
+func (s *Series) Windows() []Window { return newChains(s).windows() }
+
+// chains connects the files of a series by their names, and remembers what reading them has shown.
+type chains struct {
+	series  *Series
+	changes []*File // those with entries, sorted by To.Seq
+	// until is the latest time at which a position was current. It is all that empty files contribute.
+	// They are never read, because the cluster deletes them while a restore runs.
+	until map[journal.Position]time.Time
+
+	unusable map[string]bool // names of damaged and missing files
+	// contains records whether a file has an entry with a position. Names show only that it has one with
+	// that Seq, which may be of another copy of the cluster.
+	contains map[junction]bool
+}
+
+// junction is a position at which a chain enters a file of changes.
+type junction struct {
+	file *File
+	at   journal.Position
+}
+
+func newChains(s *Series) *chains {
+	c := &chains{
+		series:   s,
+		until:    make(map[journal.Position]time.Time, len(s.Changes)),
+		unusable: map[string]bool{},
+		contains: map[junction]bool{},
+	}
+	for f := range s.files {
+		if f.Time.After(c.until[f.To]) {
+			c.until[f.To] = f.Time
+		}
+		if f.From != f.To {
+			c.changes = append(c.changes, f)
+		}
+	}
+	slices.SortStableFunc(c.changes, func(a, b *File) int { return cmp.Compare(a.To.Seq, b.To.Seq) })
+	return c
+}
+
+// link is the last file of a chain that begins with a full backup.
+type link struct {
+	file     *File
+	previous *link // nil: file is the full backup
+	full     int   // index of the full backup in the series
+}
+
+// end returns the state at the end of a chain, with the latest time at which it was current.
+func (c *chains) end(l *link) Point {
+	return Point{Position: l.file.To, Revision: l.file.Revision, Time: c.until[l.file.To]}
+}
+
+// search says which chains [chains.follow] builds.
+type search struct {
+	begins func(full *File) bool // whether a chain may begin with this backup
+	stops  func(Point) bool      // whether a chain that has reached this point is long enough
+	oldest bool                  // prefer chains from older full backups to those from newer ones
+}
+
+// prefers reports whether the chain a begins with a better full backup than b, which may be nil.
+func (s search) prefers(a, b *link) bool {
+	return b == nil || a.full != b.full && (a.full < b.full) == s.oldest
+}
+
+// follow returns the best chain to each position that can be reached, sorted by Seq. It visits the files
+// in the order of their ends, so all chains that a file could extend are known when it is visited.
+func (c *chains) follow(s search) []*link {
+	var links []*link
+	byEnd := map[journal.Position]*link{}
+	add := func(l *link) {
+		switch known := byEnd[l.file.To]; {
+		case known == nil:
+			byEnd[l.file.To], links = l, append(links, l)
+		case s.prefers(l, known):
+			*known = *l // no chain extends it yet
+		}
+	}
+	fulls, next := c.series.Fulls, 0
+	addFulls := func(through uint64) {
+		for ; next < len(fulls) && fulls[next].To.Seq <= through; next++ {
+			if f := &fulls[next]; !c.unusable[f.Name] && s.begins(f) {
+				add(&link{file: f, full: next})
+			}
+		}
+	}
+	for _, f := range c.changes {
+		addFulls(f.To.Seq - 1)
+		if c.unusable[f.Name] {
+			continue
+		}
+		previous := byEnd[f.From]
+		if previous != nil && s.stops(c.end(previous)) {
+			previous = nil
+		}
+		if inside := c.endingInside(f, links, s); inside != nil && s.prefers(inside, previous) {
+			previous = inside
+		}
+		if previous != nil {
+			add(&link{file: f, previous: previous, full: previous.full})
+		}
+	}
+	addFulls(^uint64(0))
+	return links
+}
+
+// endingInside returns the last of the chains that f may continue from one of its entries, or nil.
+func (c *chains) endingInside(f *File, links []*link, s search) *link {
+	for _, l := range slices.Backward(links) {
+		at := l.file.To
+		if at.Seq <= f.From.Seq {
+			break
+		}
+		contained, known := c.contains[junction{f, at}]
+		if at.Seq < f.To.Seq && (contained || !known) && !s.stops(c.end(l)) {
+			return l
+		}
+	}
+	return nil
+}
+
+func (c *chains) windows() []Window {
+	fulls := c.series.Fulls
+	last := make([]*link, len(fulls))
+	all := search{begins: func(*File) bool { return true }, stops: func(Point) bool { return false }, oldest: true}
+	for _, l := range c.follow(all) {
+		last[l.full] = l
+	}
+	var windows []Window
+	for i, l := range last {
+		if l == nil {
+			continue
+		}
+		w := Window{First: fulls[i].point(), Last: c.end(l)}
+		if w.Last.Time.Before(w.First.Time) {
+			w.Last.Time = w.First.Time
+		}
+		// A full backup in the middle of a file of changes belongs to the window of that file.
+		if n := len(windows); n == 0 || w.First.Position.Seq >= windows[n-1].Last.Position.Seq {
+			windows = append(windows, w)
+		} else if w.Last.Position.Seq > windows[n-1].Last.Position.Seq {
+			windows[n-1].Last = w.Last
+		}
+	}
+	return windows
+}

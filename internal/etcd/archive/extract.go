@@ -1,0 +1,212 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+)
+
+// ReadOptions configures the functions that restore.
+type ReadOptions struct {
+	Keys     *Keys
+	Progress func(percent int) // may be nil
+	Prefix   []byte            // Extract loads only the keys with this prefix
+}
+
+// Extracted describes what [Extract] has restored.
+type Extracted struct {
+	Point            // Time is that of the last change, or of the full backup
+	Series  string   `json:"series"`
+	Full    string   `json:"full"`              // name of the full backup
+	Changes int      `json:"changes"`           // number of files of changes
+	Skipped []string `json:"skipped,omitempty"` // errors of damaged files that were not needed after all
+	// SkippedFiles has the name of the file for each element of Skipped.
+	SkippedFiles []string `json:"-"`
+}
+
+// Extract writes the state at a moment to the empty directory dir, as kv.Load does. After an error,
+// dir is empty again. If a file is damaged or missing, Extract uses other files that lead to the moment.
+func Extract(ctx context.Context, t target.Target, s *Series, at Moment, dir string, opt ReadOptions) (Extracted, error) {
+	x, err := prepare(ctx, t, s, at, opt)
+	if err != nil {
+		return Extracted{}, err
+	}
+	return x.run(ctx, dir)
+}
+
+// extraction is the work of one call of [Extract].
+type extraction struct {
+	target  target.Target
+	chains  *chains
+	at      Moment
+	opt     ReadOptions
+	reserve int64 // bytes that must stay free on the disk
+
+	plan    *plan
+	skipped []*fileError
+	summary Summary // of plan.full, once it has been read
+}
+
+// fileError is an error that occurred while a file was read.
+type fileError struct {
+	name string
+	error
+}
+
+func (e *fileError) Unwrap() error { return e.error }
+
+// blame returns a *fileError if err means that f is damaged, and err otherwise.
+func blame(f *File, err error) error {
+	if errors.Is(err, ErrDamaged) {
+		return &fileError{f.Name, err}
+	}
+	return err
+}
+
+// blameOpen is like blame for an error of Target.Open.
+func blameOpen(f *File, err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return &fileError{f.Name, fmt.Errorf("%s has disappeared: %w", f.Name, err)}
+	}
+	return err
+}
+
+// prepare plans an extraction. It finds a gap and a wrong key without reading much or writing anything.
+func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (*extraction, error) {
+	if err := at.check(); err != nil {
+		return nil, err
+	}
+	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt}
+	return x, x.choose(ctx)
+}
+
+// choose sets x.plan. Each round that fails rules out a file or a junction, so the loop ends.
+func (x *extraction) choose(ctx context.Context) error {
+	for {
+		if x.plan = x.chains.plan(x.at); x.plan == nil {
+			errs := []error{x.chains.explain(x.at)}
+			for _, e := range x.skipped {
+				errs = append(errs, e)
+			}
+			return errors.Join(errs...)
+		}
+		if ok, err := x.probe(ctx); ok || err != nil && !x.skip(err) {
+			return err
+		}
+	}
+}
+
+// skip reports whether err is about a damaged or missing file. If so, later plans do without the file.
+func (x *extraction) skip(err error) bool {
+	e, ok := errors.AsType[*fileError](err)
+	if ok {
+		x.chains.unusable[e.name], x.skipped = true, append(x.skipped, e)
+	}
+	return ok
+}
+
+// probe reports whether the files of the plan continue each other where their names don't show it.
+// It also tries the keys on the first and the last file.
+func (x *extraction) probe(ctx context.Context) (bool, error) {
+	if err := x.tryKeys(ctx, x.plan.full); err != nil {
+		return false, err
+	}
+	for i, j := range x.plan.changes {
+		switch {
+		case j.at != j.file.From && !x.chains.contains[j]:
+			found, err := x.contains(ctx, j)
+			if err != nil {
+				return false, err
+			}
+			if x.chains.contains[j] = found; !found {
+				return false, nil
+			}
+		case i == len(x.plan.changes)-1:
+			if err := x.tryKeys(ctx, j.file); err != nil {
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
+func (x *extraction) tryKeys(ctx context.Context, f *File) error {
+	return readFile(ctx, x.target, f, func(r *reader) error {
+		_, err := r.payload(x.opt.Keys)
+		return err
+	})
+}
+
+// contains reports whether j.file has an entry with the position j.at.
+func (x *extraction) contains(ctx context.Context, j junction) (found bool, err error) {
+	entry := func(en *journal.Entry) error {
+		found = found || en.Position == j.at
+		return nil
+	}
+	err = readFile(ctx, x.target, j.file, func(r *reader) error {
+		_, err := r.decode(x.opt.Keys, func(d *decoder) error {
+			return d.changes(*j.file, entry, func(etcdsnap.Change) error { return nil })
+		})
+		return err
+	})
+	return found, err
+}
+
+// run carries out the plan in dir, and starts again with another if a file turns out to be unusable.
+func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return Extracted{}, err
+	}
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		return Extracted{}, errors.Join(fmt.Errorf("can't restore to %s: it must be an empty directory", dir), err)
+	}
+	for {
+		// The store compresses less well than the files do, so it needs at least their size.
+		need := x.plan.bytes()
+		if len(x.opt.Prefix) > 0 {
+			need = 0
+		}
+		if err := fsys.CheckSpace(dir, need+x.reserve); err != nil {
+			return Extracted{}, err
+		}
+		r := &replay{extraction: x, dir: dir}
+		err := kv.Load(ctx, dir, func(l journal.Loader) error { return r.fill(ctx, l) })
+		if err == nil {
+			return x.result(r), nil
+		}
+		if removeErr := removeContent(dir); removeErr != nil || !x.skip(err) {
+			return Extracted{}, errors.Join(err, removeErr)
+		}
+		if err := x.choose(ctx); err != nil {
+			return Extracted{}, err
+		}
+	}
+}
+
+func (x *extraction) result(r *replay) Extracted {
+	if x.opt.Progress != nil {
+		x.opt.Progress(100)
+	}
+	out := Extracted{Point: r.point, Series: x.chains.series.Name, Full: x.plan.full.Name, Changes: r.files}
+	for _, e := range x.skipped {
+		out.Skipped, out.SkippedFiles = append(out.Skipped, e.Error()), append(out.SkippedFiles, e.name)
+	}
+	return out
+}
+
+func removeContent(dir string) error {
+	files, err := os.ReadDir(dir)
+	for _, f := range files {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
+	}
+	return err
+}

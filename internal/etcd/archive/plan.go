@@ -1,0 +1,147 @@
+package archive
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/internal/etcd/journal"
+)
+
+// Moment selects a restore point by one of its fields. The zero value selects the newest.
+type Moment struct {
+	Time     time.Time // the state that has all changes up to this time
+	Revision int64     // the last state with this revision
+	Seq      uint64    // the state at this position of the journal
+}
+
+func (m Moment) check() error {
+	switch byTime, byRevision, bySeq := !m.Time.IsZero(), m.Revision != 0, m.Seq != 0; {
+	case m.Revision < 0:
+		return fmt.Errorf("can't restore revision %d: revisions begin at 1", m.Revision)
+	case byTime && byRevision, byTime && bySeq, byRevision && bySeq:
+		return errors.New("a restore point is selected by a time or by a revision, not by both")
+	}
+	return nil
+}
+
+// compare returns -1 if m is before p, and +1 if it is after p. The zero Moment is after all points.
+func (m Moment) compare(p Point) int {
+	switch {
+	case !m.Time.IsZero():
+		return m.Time.Compare(p.Time)
+	case m.Revision != 0:
+		return cmp.Compare(m.Revision, p.Revision)
+	case m.Seq != 0:
+		return cmp.Compare(m.Seq, p.Position.Seq)
+	}
+	return +1
+}
+
+// plan lists the files that restore a moment. The last may have entries after the moment.
+type plan struct {
+	at      Moment
+	full    *File
+	changes []junction
+}
+
+// bytes returns the size of the files.
+func (p *plan) bytes() int64 {
+	size := p.full.Size
+	for _, j := range p.changes {
+		size += j.file.Size
+	}
+	return size
+}
+
+// plan returns the files that restore a moment, or nil if there are none.
+func (c *chains) plan(at Moment) *plan {
+	s, reached := c.searchFor(at)
+	horizon := c.horizons()
+	var best *link
+	for _, l := range c.follow(s) {
+		// Of the chains from one full backup, take the one that the cluster has continued furthest. The
+		// others end with the last upload of a member that was killed, or are those of a copy of the cluster.
+		if reached(c.end(l)) && (s.prefers(l, best) || l.full == best.full && horizon(l) >= horizon(best)) {
+			best = l
+		}
+	}
+	if best == nil {
+		return c.planFullAtSecond(at)
+	}
+	p := &plan{at: at, full: &c.series.Fulls[best.full]}
+	for l := best; l.previous != nil; l = l.previous {
+		p.changes = append(p.changes, junction{l.file, l.previous.file.To})
+	}
+	slices.Reverse(p.changes)
+	return p
+}
+
+// planFullAtSecond returns a plan for a full backup whose time is at.Time when it is shown without
+// fractions of a second, or nil.
+func (c *chains) planFullAtSecond(at Moment) *plan {
+	for i := range c.series.Fulls {
+		if f := &c.series.Fulls[i]; !c.unusable[f.Name] && f.Time.Truncate(time.Second).Equal(at.Time) {
+			return &plan{at: Moment{Seq: f.To.Seq}, full: f}
+		}
+	}
+	return nil
+}
+
+// searchFor returns the search for a moment, and a function that reports whether a chain that ends at
+// a point includes the moment.
+func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
+	s.begins = func(full *File) bool { return at.compare(full.point()) >= 0 }
+	reached = func(p Point) bool { return at.compare(p) <= 0 }
+	switch {
+	case !at.Time.IsZero():
+		// The files just before the moment say roughly at which position it is. A file far from there whose
+		// time suggests otherwise was written by a member with a wrong clock.
+		seq := max(lastSeqBefore(c.series.Fulls, at.Time), lastSeqBefore(c.series.Changes, at.Time))
+		s.begins = func(full *File) bool { return !full.Time.After(at.Time) && full.To.Seq <= seq }
+		reached = func(p Point) bool { return !p.Time.Before(at.Time) && p.Position.Seq >= seq }
+	case at.Revision != 0:
+		// Leases and users may change after the revision is reached, so go on until it is passed.
+		s.stops = func(p Point) bool { return p.Revision > at.Revision }
+		return s, reached
+	case at.Seq == 0:
+		newest := c.newest().Position
+		reached = func(p Point) bool { return p.Position == newest }
+	}
+	s.stops = reached
+	return s, reached
+}
+
+// lastSeqBefore returns To.Seq of the file with the latest time that is not after t, or 0.
+func lastSeqBefore(files []File, t time.Time) (seq uint64) {
+	var latest time.Time
+	for i := range files {
+		if f := &files[i]; !f.Time.After(t) && !f.Time.Before(latest) {
+			seq, latest = f.To.Seq, f.Time
+		}
+	}
+	return seq
+}
+
+// newest returns the newest point that any file names, even one that is damaged or follows a gap.
+func (c *chains) newest() (p Point) {
+	for f := range c.series.files {
+		if cmp.Or(cmp.Compare(f.To.Seq, p.Position.Seq), f.Time.Compare(p.Time)) > 0 {
+			p = f.point()
+		}
+	}
+	return p
+}
+
+// horizons returns a function that returns the highest Seq to which whole files continue a chain.
+func (c *chains) horizons() func(*link) uint64 {
+	horizon := make(map[journal.Position]uint64, len(c.changes))
+	for _, f := range slices.Backward(c.changes) {
+		if !c.unusable[f.Name] {
+			horizon[f.From] = max(horizon[f.From], horizon[f.To], f.To.Seq)
+		}
+	}
+	return func(l *link) uint64 { return max(horizon[l.file.To], l.file.To.Seq) }
+}

@@ -1,0 +1,149 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
+)
+
+// RestoreOptions configures [Restore].
+type RestoreOptions struct {
+	ReadOptions
+	Node          muster.RestoreOptions // Restore sets its Source
+	BumpRevision  int64                 // see kv.FoundingOptions and Series.Bump
+	MarkCompacted bool
+}
+
+// Restore creates dir as the data directory of a new cluster with the state at a moment.
+// After an error it can be called again; see [muster.Restore].
+func Restore(
+	ctx context.Context, t target.Target, s *Series, at Moment, dir string, opt RestoreOptions,
+) (muster.Restoration, Extracted, error) {
+	if len(opt.Prefix) > 0 {
+		return muster.Restoration{}, Extracted{}, errors.New("a cluster can't be restored from only a prefix")
+	}
+	x, err := prepare(ctx, t, s, at, opt.ReadOptions)
+	if err != nil {
+		return muster.Restoration{}, Extracted{}, err
+	}
+	expected, err := x.predict(ctx)
+	if err != nil {
+		return muster.Restoration{}, Extracted{}, err
+	}
+	founding := kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted}
+	_, missing := os.Lstat(dir)
+	for {
+		// Nodes found a cluster together only if their Source is equal, in every release. The state depends
+		// only on these values, whichever files have led to it.
+		opt.Node.Source = fmt.Sprintf("position %d-%016x %d %t", expected.Seq, expected.Sum, opt.BumpRevision, opt.MarkCompacted)
+		var got Extracted
+		out, err := muster.Restore(dir, opt.Node, func(image string) (_ uint64, err error) {
+			if got, err = x.run(ctx, image); err != nil {
+				return 0, err
+			}
+			if got.Position != expected {
+				return 0, errMispredicted
+			}
+			return kv.PrepareFounding(vfs.Default, image, founding)
+		})
+		switch {
+		case err == nil:
+			return out, got, nil
+		case errors.Is(err, errMispredicted):
+			expected = got.Position
+			continue
+		case errors.Is(missing, fs.ErrNotExist) && !errors.Is(err, muster.ErrData):
+			removeUnused(dir)
+		}
+		return muster.Restoration{}, Extracted{}, err
+	}
+}
+
+var errMispredicted = errors.New("the restore has ended at another position than expected")
+
+// predict returns the position at which the extraction will probably end, because [muster.Restore] needs
+// its Source in advance. It reads only the last two files. It is wrong if an earlier file has an entry
+// after the moment, or if a file turns out to be damaged; [Restore] then starts again.
+func (x *extraction) predict(ctx context.Context) (journal.Position, error) {
+	for {
+		last := x.plan.changes[max(len(x.plan.changes)-2, 0):]
+		if len(last) == 0 {
+			return x.plan.full.To, nil
+		}
+		r := &replay{extraction: x, point: Point{Position: last[0].at}}
+		var err error
+		for i := 0; i < len(last) && err == nil && !r.passed; i++ {
+			err = readFile(ctx, x.target, last[i].file, r.applyChanges)
+		}
+		if !x.skip(err) {
+			return r.point.Position, err
+		}
+		if err := x.choose(ctx); err != nil {
+			return journal.Position{}, err
+		}
+	}
+}
+
+// removeUnused removes the data directory of a failed restore, if only its lock file is left in it.
+func removeUnused(dir string) {
+	if left, err := os.ReadDir(dir); err == nil && len(left) == 1 && os.Remove(filepath.Join(dir, left[0].Name())) == nil {
+		_ = os.Remove(dir) // an empty directory does no harm
+	}
+}
+
+// ScratchPrefix begins the names of the directories that [Verify] creates. A process that is killed
+// leaves its directory behind.
+const ScratchPrefix = "verify-backup-"
+
+// Verified is the result of [Verify].
+type Verified struct {
+	Extracted
+	Hash kv.KeysHash `json:"-"`    // of the restored store
+	Keys int64       `json:"keys"` // number of keys at the revision
+}
+
+// Verify restores a moment in a new directory below scratch, reads the restored store, and removes it.
+// If the moment is that of a full backup, the hash must be the one in its summary. Verify leaves a tenth
+// of the disk free, or 1 GiB if that is less. If scratch has too little free space, the error wraps ENOSPC.
+//
+// As with [Extract], a damaged file is no error if other files lead to the moment; see Extracted.Skipped.
+func Verify(
+	ctx context.Context, t target.Target, s *Series, at Moment, scratch string, opt ReadOptions,
+) (out Verified, err error) {
+	x, err := prepare(ctx, t, s, at, opt)
+	if err != nil {
+		return Verified{}, err
+	}
+	dir, err := os.MkdirTemp(scratch, ScratchPrefix)
+	if err != nil {
+		return Verified{}, fmt.Errorf("create a scratch directory: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if usage, err := fsys.OS.Usage(dir); err == nil {
+		x.reserve = int64(min(usage.Total/10, 1<<30))
+	}
+	if out.Extracted, err = x.run(ctx, dir); err != nil {
+		return Verified{}, err
+	}
+	info, err := kv.InspectImage(ctx, vfs.Default, dir)
+	if err != nil {
+		return Verified{}, err
+	}
+	if full := x.plan.full; out.Position == full.To && len(opt.Prefix) == 0 && info.Hash.Sum != x.summary.Hash {
+		return Verified{}, damaged(full.Name, "the restored keys have the hash %d, but the cluster's was %d",
+			info.Hash.Sum, x.summary.Hash)
+	}
+	out.Hash, out.Keys = info.Hash, info.Keys
+	return out, nil
+}

@@ -1,0 +1,259 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/etcd/target"
+)
+
+// WriteOptions configures [WriteFull] and [WriteChanges].
+type WriteOptions struct {
+	Series     string
+	Recipients []string // age public keys; none: no encryption
+}
+
+// FullOptions configures [WriteFull].
+type FullOptions struct {
+	WriteOptions
+	Time     time.Time           // a time just after the view was taken
+	SizeHint int64               // size of the store
+	Progress func(percent int)   // may be nil
+	Confirm  func(Summary) error // called last; if it fails, no file appears. It may be nil.
+}
+
+// WriteFull streams a full backup of v to t. The result has no Tag.
+func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOptions) (File, Summary, error) {
+	st, err := v.State()
+	if err != nil {
+		return File{}, Summary{}, err
+	}
+	at := v.Journal().End
+	f := File{Full: true, From: at, To: at, Revision: st.Revision, Time: opt.Time}
+	sum := Summary{Revision: st.Revision, Compacted: st.Compacted, Encrypted: len(opt.Recipients) > 0}
+	f, err = upload(ctx, t, f, headerOf(f), opt.WriteOptions, opt.SizeHint, func(e *encoder) (_ Summary, err error) {
+		if err := e.state(st); err != nil {
+			return sum, err
+		}
+		sum.Hash, err = v.Versions(ctx, func(c etcdsnap.Change) error {
+			sum.PlainBytes += int64(len(c.Key) + len(c.Value))
+			return e.change(c)
+		}, opt.Progress)
+		if err == nil && opt.Confirm != nil {
+			err = opt.Confirm(sum)
+		}
+		return sum, err
+	})
+	if err != nil {
+		return File{}, Summary{}, err
+	}
+	return f, sum, nil
+}
+
+// ChangesOptions configures [WriteChanges].
+type ChangesOptions struct {
+	WriteOptions
+	// Since is the Time of the previous file, or zero. Until is a time before which all acknowledged
+	// changes are in the view. Now is a time after the view was taken. The time of an entry is its stamp,
+	// raised to just after Since and then lowered to Now, which limits the effect of a wrong clock.
+	Since, Until, Now time.Time
+	// MaxBytes ends the file early, after the entry that reaches it. The Time of such a file is just
+	// before that of the next entry, but no later than Until. 0: no limit.
+	MaxBytes int64
+}
+
+// WriteChanges streams the entries of v's journal to t, from its start on. If there are none, the
+// file has From equal to To, and records that nothing has changed until its Time. The result has no Tag.
+func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt ChangesOptions) (File, error) {
+	if opt.Now.IsZero() {
+		return File{}, errors.New("a file of changes needs the current time")
+	}
+	times := header{Since: unixNano(opt.Since), Now: opt.Now.UnixNano()}
+	f, size, err := nextChanges(ctx, v, times, opt)
+	if err != nil {
+		return File{}, err
+	}
+	h := headerOf(f)
+	h.Since, h.Now = times.Since, times.Now
+	return upload(ctx, t, f, h, opt.WriteOptions, size, func(e *encoder) (Summary, error) {
+		if f.empty() {
+			return Summary{}, nil
+		}
+		// The journal is trimmed after the upload, so this is the last chance to notice that it is wrong.
+		at := f.From
+		err := v.Entries(ctx, f.From.Seq, f.To.Seq, func(en *journal.Entry) error {
+			if at = at.Next(en.Stamp, en.Revision); at != en.Position {
+				return fmt.Errorf("entry %d of the journal does not follow the one before it", en.Seq)
+			}
+			return e.entry(en)
+		}, e.change)
+		return Summary{}, err
+	})
+}
+
+// nextChanges returns the fields of the name of the next file of changes, and its size before compression.
+func nextChanges(ctx context.Context, v journal.View, times header, opt ChangesOptions) (f File, size int64, err error) {
+	j := v.Journal()
+	f = File{From: j.Start, To: j.Start, Revision: j.StartRevision, Time: opt.Until}
+	if j.Start == j.End {
+		return f, 0, nil
+	}
+	const bytesPerEntry = 32 // an estimate, so that entries without keys count too
+	errLimit := errors.New("the file has reached its limit")
+	var latest int64
+	err = v.Entries(ctx, j.Start.Seq, j.End.Seq, func(en *journal.Entry) error {
+		latest = max(latest, times.entryTime(en.Stamp))
+		if opt.MaxBytes > 0 && size >= opt.MaxBytes {
+			f.Time = time.Unix(0, min(latest-1, opt.Until.UnixNano()))
+			return errLimit
+		}
+		f.To, f.Revision, size = en.Position, en.Revision, size+max(en.Bytes, bytesPerEntry)
+		return nil
+	}, nil)
+	if errors.Is(err, errLimit) {
+		err = nil
+	}
+	return f, size, err
+}
+
+// upload stores the file f, whose records body writes, and returns f with its name and size.
+//
+// body runs in the caller's goroutine, so it has ended when upload returns, even if the target hangs.
+func upload(
+	ctx context.Context, t target.Target, f File, h header, opt WriteOptions, sizeHint int64,
+	body func(*encoder) (Summary, error),
+) (File, error) {
+	f.Name, f.Time = f.nameIn(opt.Series), f.Time.UTC()
+	if _, _, ok := ParseName(f.Name); !ok {
+		return File{}, fmt.Errorf("%s is not a valid name for a file of a backup", f.Name)
+	}
+	recipients, err := parseRecipients(opt.Recipients)
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return File{}, err
+	}
+	r, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
+	stored := make(chan error, 1)
+	go func(name string) {
+		err := t.Put(ctx, name, r, sizeHint)
+		r.CloseWithError(err) // the writer gets this error
+		stored <- err
+	}(f.Name)
+
+	out := &countingWriter{w: w}
+	err = writeFile(out, h, recipients, body)
+	w.CloseWithError(err)
+	select {
+	case putErr := <-stored:
+		err = cmp.Or(err, putErr)
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		return File{}, cmp.Or(ctx.Err(), err)
+	}
+	f.Size = out.n
+	return f, nil
+}
+
+type countingWriter struct {
+	w io.Writer
+	n int64
+}
+
+func (c *countingWriter) Write(p []byte) (int, error) {
+	n, err := c.w.Write(p)
+	c.n += int64(n)
+	return n, err
+}
+
+// window is the size of zstd's window, and so bounds the memory of writers and readers.
+const window = 1 << 20
+
+// compressor holds the buffers with which one file is written.
+type compressor struct {
+	records, file *bufio.Writer
+	zstd          *zstd.Encoder
+}
+
+var compressors = make(freeList[compressor], 2) // for a full backup and a file of changes
+
+func newCompressor() (*compressor, error) {
+	if c := compressors.get(); c != nil {
+		return c, nil
+	}
+	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
+		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true))
+	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z}, err
+}
+
+func (c *compressor) release() {
+	c.zstd.Reset(nil)
+	c.records.Reset(c.zstd)
+	c.file.Reset(nil)
+	compressors.put(c)
+}
+
+// writeFile writes the header, the body and the trailer of a file to w.
+func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*encoder) (Summary, error)) error {
+	c, err := newCompressor()
+	if err != nil {
+		return err
+	}
+	defer c.release()
+	hash := sha256.New()
+	c.file.Reset(w)
+	out := io.MultiWriter(hash, c.file)
+	payload, err := writeHeader(out, h, recipients)
+	if err != nil {
+		return err
+	}
+	c.zstd.Reset(payload)
+	e := &encoder{w: c.records}
+	summary, err := body(e)
+	if err != nil {
+		return err
+	}
+	e.ints(tagEnd)
+	if err := cmp.Or(e.err, c.records.Flush(), c.zstd.Close(), payload.Close()); err != nil {
+		return err
+	}
+	_, _ = out.Write(summary.encode()) // Flush returns the error
+	_, _ = c.file.Write(hash.Sum(nil))
+	return c.file.Flush()
+}
+
+// writeHeader writes h to w, and returns the writer of the compressed records.
+func writeHeader(w io.Writer, h header, recipients []age.Recipient) (payload io.WriteCloser, err error) {
+	// age writes its header at once. That header is held back, because h has its checksum.
+	var ageHeader bytes.Buffer
+	body := &redirect{&ageHeader}
+	payload = body
+	if len(recipients) > 0 {
+		if payload, err = age.Encrypt(body, recipients...); err != nil {
+			return nil, err
+		}
+	}
+	body.Writer = w
+	h.AgeBytes = uint32(ageHeader.Len())
+	h.CRC = h.checksum(ageHeader.Bytes())
+	_, err = w.Write(append(h.encode(), ageHeader.Bytes()...))
+	return payload, err
+}
+
+// redirect is a writer whose destination can be changed. Close does nothing.
+type redirect struct{ io.Writer }
+
+func (*redirect) Close() error { return nil }
