@@ -11,7 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 	"github.com/musterhq/muster/kv/internal/query"
 	"github.com/musterhq/muster/kv/internal/recent"
@@ -30,6 +32,7 @@ type applier struct {
 	disk        mvcc.Reader // reads only flushed tables
 	pending     query.Pending
 	unversioned unversioned
+	journal     journaldb.Writer
 	recent      recent.Cache
 	prefetched  prefetched
 	cached      *cachedState
@@ -44,6 +47,7 @@ type applier struct {
 
 	database       *engine.Database // the database that Apply writes to
 	wanted         bool             // a caller waits for the response of the current command
+	entry          journalEntry     // what the current command has changed; complete only while the journal is on
 	baseRevision   int64            // revision before the current command
 	firstChange    int              // len(pending.Changes) before the current command
 	changeCount    int              // changes of the current command, including those in partial batches
@@ -62,7 +66,11 @@ func (a *applier) attach(d *engine.Database) error {
 	if err = errors.Join(err, a.loadAlarms(d), a.loadLeases(d), a.loadAuth(d)); err != nil {
 		return err
 	}
+	if a.journal, err = journaldb.NewWriter(d.DB); err != nil {
+		return err
+	}
 	st := *d.State.Load()
+	st.Journal = a.journal.State()
 	st.Auth, st.Migration, a.cached.migration = a.cached.auth, migration, migration
 	d.State.Store(&st)
 	// A migration stores versions above the current revision.
@@ -151,13 +159,19 @@ func (a *applier) run(e statemachine.Entry) (Reply, error) {
 		a.baseRevision++
 	}
 	a.Rev = a.baseRevision
+	if err == nil && a.journal.On {
+		if err := a.endEntry(); err != nil {
+			return Reply{}, err
+		}
+	}
 	return Reply{Response: resp, Err: err}, a.writeIfFull()
 }
 
 // refuses reports whether err only rejects one command. Any other error stops the member.
 func refuses(err error) bool {
 	_, grpc := status.FromError(err)
-	return grpc || errors.Is(err, ErrBadCommand) || errors.Is(err, ErrLeaseTerm) || errors.Is(err, errStaleStep)
+	return grpc || errors.Is(err, ErrBadCommand) || errors.Is(err, ErrLeaseTerm) || errors.Is(err, errStaleStep) ||
+		errors.Is(err, journal.ErrStale)
 }
 
 // execute executes a command if the alarms and the permissions at this point of the log
@@ -167,6 +181,10 @@ func (a *applier) execute(e statemachine.Entry) (proto.Message, error) {
 	c, err := decodeCommand(e)
 	if err != nil {
 		return nil, err
+	}
+	a.beginEntry(c.stamp)
+	if c.journal != nil {
+		return a.header(), a.journal.Apply(c.journal, a.baseRevision)
 	}
 	if c.step != nil {
 		return &pb.ResponseHeader{}, a.migrate(c.step)
@@ -232,6 +250,7 @@ func (a *applier) write(key, value []byte, m mvcc.Meta) error {
 	a.Rev = a.baseRevision + 1
 	a.pending.Add(mvcc.Change{Key: key, Value: value, Revision: mvcc.Revision{Main: a.Rev, Sub: uint32(a.changeCount)}, Meta: m})
 	a.changeCount++
+	a.entry.Bytes += int64(len(key) + len(value))
 	return nil
 }
 
@@ -244,7 +263,7 @@ func (a *applier) compact(r *pb.CompactionRequest) (*pb.CompactionResponse, erro
 	case rev > a.baseRevision:
 		return nil, ErrFutureRev
 	default:
-		a.Compacted = rev
+		a.Compacted, a.entry.Compacted, a.entry.compaction = rev, rev, true
 	}
 	return &pb.CompactionResponse{Header: a.header()}, nil
 }

@@ -113,6 +113,7 @@ func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error
 		return nil, err
 	}
 	a.setAuth(next, changed)
+	a.journalAuth(next, changed)
 	switch r := req.(type) {
 	case *pb.AuthDisableRequest:
 		a.cached.tokens.ForgetAll()

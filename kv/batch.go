@@ -99,7 +99,7 @@ func (a *applier) commit(st *engine.State) error {
 	if _, err := a.writeBatch(st); err != nil {
 		return fmt.Errorf("write revisions up to %d: %w", st.Current, err)
 	}
-	st.Auth, st.Migration = a.cached.auth, a.cached.migration
+	st.Auth, st.Migration, st.Journal = a.cached.auth, a.cached.migration, a.journal.State()
 	a.database.Publish(st)
 	a.cached.leases.publish()
 	// Watches are told last, so that a client that gets an event can read its revision.
@@ -109,7 +109,7 @@ func (a *applier) commit(st *engine.State) error {
 
 // writeBatch writes the pending changes and the state to Pebble in one batch, and returns
 // its size. Only the last batch of an Apply call includes the unversioned records, such
-// as leases and alarms.
+// as leases and alarms, and the journal.
 func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	changes := a.pending.Changes
 	if len(changes) > query.MaxKeptChanges { // too large for a pooled batch: allocate all memory at once
@@ -134,6 +134,9 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	}
 	if !st.Unfinished {
 		if err := a.unversioned.encode(b); err != nil {
+			return 0, err
+		}
+		if err := a.journal.Write(b); err != nil {
 			return 0, err
 		}
 	}

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -34,6 +36,8 @@ const (
 	opAuth            = 9  // header: the index of the request's type in authRequestTypes (1)
 	opAs              = 10 // see EncodeAs
 	opMigration       = 11 // followed by a migrationstate.Step instead of a request
+	opJournal         = 12 // followed by a journal.Command, as JSON
+	opStamp           = 13 // header: Unix time in nanoseconds (8, BE); followed by another command
 )
 
 // requestTypes lists the type of request for each op.
@@ -207,10 +211,12 @@ func splitCaller(command []byte) (c Caller, inner []byte, ok bool) {
 
 // command is a decoded command.
 type command struct {
+	stamp     int64 // 0: none
 	caller    Caller
 	op        byte
 	put       put                  // the request, if op is opPut
 	step      *migrationstate.Step // the request, if op is opMigration
+	journal   *journal.Command     // the request, if op is opJournal
 	request   proto.Message        // the request, for all other ops
 	term, seq uint64               // of the leader that sent a lease command; 0: a client sent it
 }
@@ -218,11 +224,12 @@ type command struct {
 // decodeCommand decodes the command of a log entry. It returns [ErrBadCommand] if the
 // command is damaged, and another error if a newer version has written it.
 func decodeCommand(e statemachine.Entry) (c command, err error) {
-	caller, b, ok := splitCaller(e.Command)
-	if !ok || len(b) == 0 {
+	stamp, b := splitStamp(e.Command)
+	caller, b, ok := splitCaller(b)
+	if !ok || len(b) == 0 || b[0] == opStamp {
 		return c, ErrBadCommand
 	}
-	c.caller, c.op, b = caller, b[0], b[1:]
+	c.stamp, c.caller, c.op, b = stamp, caller, b[0], b[1:]
 	if c.op == opPut {
 		if c.put, ok = decodePut(b); !ok {
 			return c, ErrBadCommand
@@ -231,6 +238,12 @@ func decodeCommand(e statemachine.Entry) (c command, err error) {
 	}
 	if c.op == opMigration {
 		if c.step, err = migrationstate.Decode(b); err != nil {
+			return c, ErrBadCommand
+		}
+		return c, nil
+	}
+	if c.op == opJournal {
+		if c.journal = new(journal.Command); json.Unmarshal(b, c.journal) != nil {
 			return c, ErrBadCommand
 		}
 		return c, nil

@@ -111,15 +111,20 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 			if added++; added%256 == 0 {
 				report(0)
 			}
-			kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
-			kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease
-			return w.Add(etcdsnap.Change{KeyValue: kv, Sub: c.Sub})
+			return w.Add(exportChange(kv, &c))
 		})
 	})
 	if err != nil {
 		return err
 	}
 	return w.Finish(ctx, exported, report)
+}
+
+// exportChange converts c without copying its key and value. The result uses kv.
+func exportChange(kv *mvccpb.KeyValue, c *mvcc.Change) etcdsnap.Change {
+	kv.Key, kv.Value, kv.ModRevision = c.Key, c.Value, c.Main
+	kv.CreateRevision, kv.Version, kv.Lease = c.Create, c.Version, c.Lease
+	return etcdsnap.Change{KeyValue: kv, Sub: c.Sub}
 }
 
 // exportState reads everything except the keys.

@@ -102,7 +102,12 @@ func (s *Store) hash(ctx context.Context, f func(*pebble.Snapshot, *engine.State
 
 // readSnapshot calls f with a view of the database that later writes and purges don't
 // change.
-func (s *Store) readSnapshot(f func(*pebble.Snapshot, *engine.State) error) (err error) {
+func (s *Store) readSnapshot(f func(*pebble.Snapshot, *engine.State) error) error {
+	return s.withSnapshot(func(_ *engine.Database, sn *pebble.Snapshot, st *engine.State) error { return f(sn, st) })
+}
+
+// withSnapshot is like readSnapshot, and also passes the database to f.
+func (s *Store) withSnapshot(f func(*engine.Database, *pebble.Snapshot, *engine.State) error) (err error) {
 	h, err := s.engine.Acquire()
 	if err != nil {
 		return err
@@ -115,7 +120,7 @@ func (s *Store) readSnapshot(f func(*pebble.Snapshot, *engine.State) error) (err
 	if err != nil {
 		return err
 	}
-	return f(sn, st)
+	return f(h.Database, sn, st)
 }
 
 // history selects versions at the compacted revision.
@@ -156,17 +161,36 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h 
 
 // hashVersions writes to h the key versions that can be read at revision rev or before.
 func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, compacted int64) error {
-	hashInts(h, rev, compacted)
+	versions := newVersionHash(h, rev, compacted)
 	err := eachVersion(ctx, r, rev, compacted, readable, func(c mvcc.Change) error {
-		hashInts(h, int64(len(c.Key)), c.Main, int64(c.Sub), c.Create, c.Version, c.Lease, int64(len(c.Value)))
-		h.Write(c.Key)
-		h.Write(c.Value)
+		versions.add(&c)
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("hash of revision %d: %w", rev, err)
 	}
 	return nil
+}
+
+// versionHash computes the checksum of [Store.HashKV].
+type versionHash struct {
+	hash.Hash32
+	head []byte // reused buffer
+}
+
+func newVersionHash(h hash.Hash32, rev, compacted int64) *versionHash {
+	hashInts(h, rev, compacted)
+	return &versionHash{Hash32: h}
+}
+
+func (h *versionHash) add(c *mvcc.Change) {
+	h.head = h.head[:0]
+	for _, i := range [...]int64{int64(len(c.Key)), c.Main, int64(c.Sub), c.Create, c.Version, c.Lease, int64(len(c.Value))} {
+		h.head = binary.LittleEndian.AppendUint64(h.head, uint64(i))
+	}
+	h.head = append(h.head, c.Key...)
+	h.Write(h.head)
+	h.Write(c.Value)
 }
 
 // hashUnversioned writes to h the records that have no revisions, such as leases and

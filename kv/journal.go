@@ -1,18 +1,111 @@
 package kv
 
 import (
-	"context"
-	"errors"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
 
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/kv/internal/auth"
 )
 
 // Journal returns what the backups of muster's server read from the store. Other programs can't
 // use the result, which is of an internal type; they use [Store.Export].
-func (s *Store) Journal() journal.Store { return nil }
+func (s *Store) Journal() journal.Store { return storeJournal{s} }
 
-// Load writes a snapshot of a store to the empty directory dir, for [PrepareFounding], [EditImage] and
-// [InspectImage]. fill provides the content. Only muster itself can call Load; other programs use [Import].
-func Load(ctx context.Context, dir string, fill func(journal.Loader) error) error {
-	return errors.ErrUnsupported
+// storeJournal keeps the methods of [journal.Store] out of the API of [Store].
+type storeJournal struct{ s *Store }
+
+// State implements [journal.Store].
+func (j storeJournal) State() *journal.State { return &j.s.engine.State().Journal }
+
+// Encode implements [journal.Store].
+func (storeJournal) Encode(c journal.Command) ([]byte, error) {
+	encoded, err := json.Marshal(c)
+	if err != nil {
+		return nil, fmt.Errorf("encode a command for the journal: %w", err)
+	}
+	return append([]byte{opJournal}, encoded...), nil
+}
+
+// stampLen is the number of bytes that a stamp adds to a command.
+const stampLen = 1 + 8
+
+// Stamp implements [journal.Store]. The stamp comes before the caller that [EncodeAs] adds.
+func (j storeJournal) Stamp(command []byte, now int64) []byte {
+	if !j.State().On {
+		return command
+	}
+	_, command = splitStamp(command)
+	out := append(make([]byte, 0, stampLen+len(command)), opStamp)
+	return append(binary.BigEndian.AppendUint64(out, uint64(now)), command...)
+}
+
+// splitStamp reverses Stamp. If the command has no stamp, it returns 0 and the whole command.
+func splitStamp(command []byte) (stamp int64, inner []byte) {
+	if len(command) < stampLen || command[0] != opStamp {
+		return 0, command
+	}
+	return int64(binary.BigEndian.Uint64(command[1:])), command[stampLen:]
+}
+
+// journalEntry collects the journal entry of the current command.
+type journalEntry struct {
+	journal.Entry
+	compaction bool // Entry.Compacted does not show a compaction at revision 0
+}
+
+// beginEntry starts the journal entry of a command.
+func (a *applier) beginEntry(stamp int64) {
+	a.entry = journalEntry{Entry: journal.Entry{Stamp: stamp, Leases: a.entry.Leases[:0], Revoked: a.entry.Revoked[:0]}}
+}
+
+// endEntry adds the entry of an accepted command to the journal, if the command has changed
+// something.
+func (a *applier) endEntry() error {
+	e := &a.entry
+	if a.changeCount == 0 && !e.compaction && len(e.Leases) == 0 && len(e.Revoked) == 0 && e.Auth == nil {
+		return nil
+	}
+	e.Revision = a.baseRevision
+	return a.journal.Add(&e.Entry)
+}
+
+// journalLease notes that the current command has granted a lease or changed its remaining time.
+func (a *applier) journalLease(l Lease) {
+	if a.journal.On {
+		a.entry.Leases = append(a.entry.Leases, etcdsnap.Lease(l))
+	}
+}
+
+// journalRevoked notes that the current command has revoked a lease.
+func (a *applier) journalRevoked(id int64) {
+	if a.journal.On {
+		a.entry.Revoked = append(a.entry.Revoked, id)
+	}
+}
+
+// journalAuth notes that the current command has written the given records, which resulted in next.
+func (a *applier) journalAuth(next *Auth, changed []auth.Record) {
+	if !a.journal.On || len(changed) == 0 {
+		return
+	}
+	c := &journal.AuthChange{Auth: etcdsnap.Auth{Enabled: next.Enabled(), Revision: next.Revision()}}
+	users, roles := auth.Names(changed)
+	for _, name := range users {
+		if u, exists := next.User(name); exists {
+			c.Users = append(c.Users, u)
+		} else {
+			c.DeletedUsers = append(c.DeletedUsers, name)
+		}
+	}
+	for _, name := range roles {
+		if r, exists := next.Role(name); exists {
+			c.Roles = append(c.Roles, r)
+		} else {
+			c.DeletedRoles = append(c.DeletedRoles, name)
+		}
+	}
+	a.entry.Auth = c
 }

@@ -110,11 +110,7 @@ func (s *Store) LeaseKeys(id int64) (keys [][]byte, err error) {
 // Lease commands of earlier leaders, and earlier checkpoints, are refused.
 func leaseTermKey() []byte { return mvcc.MetaKey("lease-term") }
 
-// encodeLease encodes TTL and Remaining as uvarints.
-func encodeLease(l Lease) []byte {
-	b := binary.AppendUvarint(nil, uint64(l.TTL))
-	return binary.AppendUvarint(b, uint64(l.Remaining))
-}
+func encodeLease(l Lease) []byte { return mvcc.EncodeLease(l.TTL, l.Remaining) }
 
 func decodeLease(key, stored []byte) (Lease, error) {
 	id, ok := mvcc.LeaseOf(key)

@@ -24,6 +24,7 @@ func (a *applier) grant(r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	}
 	a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 	a.leaseChanged(l, LeaseFollower.LeaseGranted)
+	a.journalLease(l)
 	return &pb.LeaseGrantResponse{Header: a.header(), ID: l.ID, TTL: l.TTL}, nil
 }
 
@@ -53,6 +54,7 @@ func (a *applier) revoke(term uint64, id int64) (*pb.LeaseRevokeResponse, error)
 	}
 	a.detachRanges(leases)
 	a.removeLease(id)
+	a.journalRevoked(id)
 	return &pb.LeaseRevokeResponse{Header: &pb.ResponseHeader{Revision: a.Rev}}, nil
 }
 
@@ -95,7 +97,10 @@ func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*p
 		if !exists {
 			continue
 		}
-		l.Remaining = max(c.GetRemaining_TTL(), 0)
+		if remaining := max(c.GetRemaining_TTL(), 0); remaining != l.Remaining {
+			l.Remaining = remaining
+			a.journalLease(l)
+		}
 		a.setUnversioned(mvcc.LeaseKey(l.ID), encodeLease(l))
 		a.leaseChanged(l, LeaseFollower.LeaseNoted)
 	}

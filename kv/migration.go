@@ -133,7 +133,7 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 	if !a.fits(step) {
 		return errStaleStep
 	}
-	r := *a.cached.migration
+	r, oldRevision, oldCompacted := *a.cached.migration, a.baseRevision, a.Compacted
 	if step.Control != nil {
 		r.Copied = r.Copied && r.ReadOnly()
 		r.Control, r.Seq = *step.Control, r.Seq+1
@@ -160,6 +160,11 @@ func (a *applier) migrate(step *migrationstate.Step) error {
 		if err := a.importAuth(*step.Auth); err != nil {
 			return err
 		}
+	}
+	changed := revision != oldRevision || a.Compacted != oldCompacted || step.Auth != nil ||
+		len(step.Changes)+len(step.Leases)+len(step.Revoked) > 0
+	if changed && a.journal.On { // entries can't describe these changes
+		a.journal.Restart(a.entry.Stamp, revision)
 	}
 	if step.Compared != nil {
 		r.Compared = *step.Compared

@@ -24,7 +24,8 @@ func (a *applier) prefetch(entries []statemachine.Entry) error {
 	}
 	p := &a.prefetched
 	for _, e := range entries {
-		if _, b, _ := splitCaller(e.Command); len(b) > 0 && b[0] == opPut {
+		_, command := splitStamp(e.Command)
+		if _, b, _ := splitCaller(command); len(b) > 0 && b[0] == opPut {
 			put, ok := decodePlainPut(b[1:])
 			if _, cached := a.recent.Get(put.key); ok && !cached {
 				p.keys = append(p.keys, put.key)

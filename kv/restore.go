@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
@@ -37,9 +38,10 @@ type ImageInfo struct {
 	Hash      KeysHash
 }
 
-// PrepareFounding prepares dir, which [Import] or [Store.Checkpoint] has written, as the initial state
+// PrepareFounding prepares dir, which [Import], [Load] or [Store.Checkpoint] has written, as the initial state
 // of a new cluster. No other process may use dir. The leader's term in the lease records is
-// cleared, because the new cluster counts terms from the beginning.
+// cleared, because the new cluster counts terms from the beginning. The state of the server's
+// backups is removed.
 // PrepareFounding returns the log index at which the new cluster starts. All
 // changes are durable on return.
 func PrepareFounding(fs vfs.FS, dir string, opt FoundingOptions) (index uint64, err error) {
@@ -90,6 +92,9 @@ func (s *Store) prepareFounding(d *engine.Database, opt FoundingOptions) (uint64
 	st.Current += opt.BumpRevision
 	if opt.MarkCompacted {
 		st.Compacted = st.Current
+	}
+	if err := journaldb.Remove(d.DB); err != nil {
+		return 0, err
 	}
 	deleted := [][]byte{leaseTermKey()}
 	if !opt.KeepAlarms {

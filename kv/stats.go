@@ -80,8 +80,8 @@ func (s *Store) Used() int64 {
 func (s *Store) Written() int64 { return s.cached.written.Load() }
 
 // Purged waits until the history that was compacted before the call is deleted on
-// this member, and the deletion is durable. The errors are [ErrClosed], and those
-// of ctx and of the disk.
+// this member, and the deletion is durable. It does not wait for history that the server's
+// backups still need. The errors are [ErrClosed], and those of ctx and of the disk.
 func (s *Store) Purged(ctx context.Context) error { return s.engine.Purged(ctx) }
 
 // Reclaim frees the space of compacted history: it waits until that is purged, then

@@ -29,7 +29,8 @@ func (p Position) Next(stamp, revision int64) Position {
 	return Position{Seq: p.Seq + 1, Sum: sum ^ sum>>32}
 }
 
-// Entry describes what one command has changed.
+// Entry describes what one command has changed. An entry that shows no change at all stands for a
+// compaction at revision 0, which only raises the compacted revision from -1 to 0.
 type Entry struct {
 	Position
 	Stamp     int64 // Unix time in nanoseconds at which a member proposed the command; 0: unknown

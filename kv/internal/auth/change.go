@@ -27,6 +27,19 @@ var ErrNoPasswordUser = status.Error(codes.Unknown, "auth: authentication failed
 // or the auth settings.
 type Record struct{ Key, Value []byte } // Value is nil if the record was deleted
 
+// Names returns the names of the users and roles that the records store or delete.
+func Names(records []Record) (users, roles []string) {
+	for _, r := range records {
+		switch kind, name := mvcc.SplitAuthKey(r.Key); kind {
+		case userKind:
+			users = append(users, name)
+		case roleKind:
+			roles = append(roles, name)
+		}
+	}
+	return users, roles
+}
+
 // Apply executes a request that changes users or roles, enables or disables
 // authentication, or issues a token, with etcd's rules. index is the request's log index,
 // and h the header for the response. Apply returns the new state, which is s if nothing

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -28,7 +29,13 @@ type Database struct {
 	readers   sync.WaitGroup
 	epoch     *sync.WaitGroup // contains new readers; see Engine.nextEpoch
 	purger    *purger         // set before the database becomes the current one; nil if it never does
+	current   context.Context // canceled by retire
+	retire    context.CancelFunc
 }
+
+// AfterRetired calls f in its own goroutine when the engine begins to close, or when Restore has
+// replaced d. Calling stop cancels that.
+func (d *Database) AfterRetired(f func()) (stop func() bool) { return context.AfterFunc(d.current, f) }
 
 // LockWrites must be called before a batch is applied or a flush is started, while the database
 // is in use. It keeps the phase of the index the same while the applier encodes and applies a
@@ -43,7 +50,7 @@ func (d *Database) UnlockWrites() { <-d.writing }
 
 // Publish makes st visible to readers, after the batch that contains it was applied.
 func (d *Database) Publish(st *State) {
-	if d.State.Swap(st).Compacted != st.Compacted {
+	if d.State.Swap(st).purgeLimit() != st.purgeLimit() {
 		d.purger.notify()
 	}
 }
@@ -58,6 +65,7 @@ func (d *Database) apply(b *pebble.Batch) error {
 // openDatabase opens the database in the subdirectory name.
 func (e *Engine) openDatabase(name string) (*Database, error) {
 	d := &Database{name: name, writing: make(chan struct{}, 1), epoch: &sync.WaitGroup{}}
+	d.current, d.retire = context.WithCancel(context.Background())
 	if err := e.verifyBeforeOpen(e.Path(name)); err != nil {
 		return nil, err
 	}

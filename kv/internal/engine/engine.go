@@ -217,6 +217,9 @@ func (e *Engine) setLive(d *Database) *Database {
 	defer e.mu.Unlock()
 	old := e.live
 	e.live = d
+	if old != nil {
+		old.retire()
+	}
 	return old
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster/internal/storage/diskio"
@@ -22,6 +23,7 @@ type Options struct {
 	CacheBytes, MemTableBytes int64
 	Logger                    *slog.Logger
 	Fatal                     func(error)
+	NoMerging                 bool // don't merge tables in the background
 }
 
 // pebbleOptions returns the options for database d. All databases share the cache.
@@ -31,6 +33,7 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 		Cache:                       e.cache,
 		Comparer:                    mvcc.NewComparer(),
 		DisableWAL:                  true, // the raft log is the WAL
+		DisableAutomaticCompactions: e.NoMerging,
 		FormatMajorVersion:          engineFormat,
 		MemTableSize:                uint64(e.MemTableBytes),
 		MemTableStopWritesThreshold: 4,
@@ -57,6 +60,13 @@ func (e *Engine) pebbleOptions(d *Database) *pebble.Options {
 	o.Experimental.L0CompactionConcurrency = 4
 	o.Experimental.SpanPolicyFunc = d.Index.spanPolicy
 	return o
+}
+
+// TableOptions returns the options for writing a table that d will ingest.
+func (e *Engine) TableOptions(d *Database) sstable.WriterOptions {
+	o := e.pebbleOptions(d)
+	o.EnsureDefaults()
+	return o.MakeWriterOptions(0, d.DB.TableFormat())
 }
 
 // defaultRetryDelay is the time after a failure until background work of the engine

@@ -21,6 +21,8 @@ import (
 // key are deleted before or together with newer ones, so that after a crash, when
 // only some of the deletes are on disk, no outdated version is the newest one left.
 //
+// While the journal is on, the purge stops at its start; see State.purgeLimit.
+//
 // The purger works in small batches with pauses in between, so that writes of the
 // applier don't queue behind it. Between purges it builds the index, if that is needed.
 type purger struct {
@@ -107,9 +109,10 @@ func (p *purger) run() {
 	}
 }
 
-// purgeCompacted deletes all compacted history, and reports whether there was any.
+// purgeCompacted deletes the compacted history that the journal does not hold, and reports whether
+// there was any.
 func (p *purger) purgeCompacted() (worked bool, err error) {
-	compacted := p.database.State.Load().Compacted
+	compacted := p.database.State.Load().purgeLimit()
 	if compacted <= p.purgedTo {
 		return false, nil
 	}
@@ -169,7 +172,8 @@ func (p *purger) engineBusy() bool {
 	return m.MemTable.Size >= busyMemTables*uint64(p.e.MemTableBytes) || m.ReadAmp() >= busyReadAmp
 }
 
-// Purged waits until the history that was compacted before the call is durably deleted.
+// Purged waits until the history that was compacted before the call is durably deleted. It does not
+// wait for history that the journal holds.
 func (e *Engine) Purged(ctx context.Context) error {
 	var d *Database
 	var compacted int64
@@ -177,7 +181,7 @@ func (e *Engine) Purged(ctx context.Context) error {
 		if live := e.Live(); live == nil {
 			return ErrClosed
 		} else if live != d { // Restore may replace the database during the wait
-			d, compacted = live, live.State.Load().Compacted
+			d, compacted = live, live.State.Load().purgeLimit()
 		}
 		purgedTo, progressed := d.purger.progress()
 		if purgedTo >= compacted {
@@ -195,10 +199,10 @@ func (e *Engine) Purged(ctx context.Context) error {
 	}
 }
 
-// IsPurged reports whether all compacted history is deleted.
+// IsPurged reports whether all compacted history is deleted, except what the journal holds.
 func (d *Database) IsPurged() bool {
 	purgedTo, _ := d.purger.progress()
-	return purgedTo >= d.State.Load().Compacted
+	return purgedTo >= d.State.Load().purgeLimit()
 }
 
 // progress returns the compacted revision up to which history is deleted, and a channel that is

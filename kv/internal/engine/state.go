@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -30,6 +31,17 @@ type State struct {
 	// These fields are not encoded, and are set only in published states.
 	Auth      *auth.State
 	Migration *migrationstate.Record
+	Journal   journal.State
+}
+
+// purgeLimit returns the revision before which history may be deleted. While the journal is on,
+// backups still need the history after its start, even if that is compacted. The limit never
+// falls, because a journal starts at the current revision.
+func (s *State) purgeLimit() int64 {
+	if s.Journal.On {
+		return min(s.Compacted, s.Journal.StartRevision)
+	}
+	return s.Compacted
 }
 
 const (

@@ -57,6 +57,14 @@ func AppendEventKey(dst []byte, r Revision) []byte {
 	return binary.BigEndian.AppendUint32(dst, r.Sub)
 }
 
+// SplitEventKey reverses [AppendEventKey]. ok is false if key belongs to another keyspace.
+func SplitEventKey(key []byte) (r Revision, ok bool) {
+	if len(key) != 1+8+4 || key[0] != eventSpace {
+		return Revision{}, false
+	}
+	return Revision{Main: int64(binary.BigEndian.Uint64(key[1:])), Sub: binary.BigEndian.Uint32(key[9:])}, true
+}
+
 // EventBounds returns the Pebble key bounds of the event log records that start at or
 // after the given revision.
 func EventBounds(from Revision) (lower, upper []byte) {
@@ -86,10 +94,10 @@ func AppendEvents(dst []Event, key, record []byte) ([]Event, error) {
 }
 
 func appendEvents(dst []Event, key, record []byte) (events []Event, ok bool) {
-	if len(key) != 1+8+4 || key[0] != eventSpace {
+	at, ok := SplitEventKey(key)
+	if !ok {
 		return dst, false
 	}
-	at := Revision{Main: int64(binary.BigEndian.Uint64(key[1:])), Sub: binary.BigEndian.Uint32(key[9:])}
 	kindBits := 1 // of older records
 	if len(record) > 0 && record[0] == eventFormat {
 		record, kindBits = record[1:], 2

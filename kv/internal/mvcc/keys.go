@@ -10,14 +10,15 @@ import (
 // Every Pebble key starts with one of these bytes, which gives the type of data that it
 // stores. The keyspaces are stored in the order of these bytes.
 const (
-	attachSpace = 'a'
-	eventSpace  = 'e'
-	indexSpace  = 'i'
-	keySpace    = 'k'
-	leaseSpace  = 'l'
-	metaSpace   = 'm'
-	localSpace  = 'n'
-	authSpace   = 'u'
+	attachSpace  = 'a'
+	eventSpace   = 'e'
+	indexSpace   = 'i'
+	journalSpace = 'j'
+	keySpace     = 'k'
+	leaseSpace   = 'l'
+	metaSpace    = 'm'
+	localSpace   = 'n'
+	authSpace    = 'u'
 )
 
 // SuffixLen is the length of the revision at the end of a version's key, in bytes.

@@ -13,6 +13,11 @@ func LeaseKey(id int64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{leaseSpace}, uint64(id))
 }
 
+// EncodeLease returns the stored value of a lease: its TTL and its remaining time, as uvarints.
+func EncodeLease(ttl, remaining int64) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(nil, uint64(ttl)), uint64(remaining))
+}
+
 // LeaseBounds returns the bounds of the keys of all leases.
 func LeaseBounds() (lower, upper []byte) { return []byte{leaseSpace}, []byte{leaseSpace + 1} }
 
@@ -57,6 +62,9 @@ func AuthKey(kind byte, name string) []byte {
 	return append([]byte{authSpace, kind}, name...)
 }
 
+// SplitAuthKey reverses [AuthKey].
+func SplitAuthKey(key []byte) (kind byte, name string) { return key[1], string(key[2:]) }
+
 // AuthBounds returns the Pebble key bounds of the auth records of one kind, such as users
 // or roles.
 func AuthBounds(kind byte) (lower, upper []byte) {
@@ -69,3 +77,12 @@ func UnversionedSpaces() []byte { return []byte{attachSpace, leaseSpace, metaSpa
 
 // LeaseAndAuthSpaces returns the first bytes of the records of leases, users and roles.
 func LeaseAndAuthSpaces() []byte { return []byte{leaseSpace, authSpace} }
+
+// AppendJournalKey appends the key of the journal record whose last entry has the given number.
+func AppendJournalKey(dst []byte, seq uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(dst, journalSpace), seq)
+}
+
+// JournalBounds returns the Pebble key bounds of the journal's records. They differ between members,
+// so [UnversionedSpaces] leaves them out.
+func JournalBounds() (lower, upper []byte) { return []byte{journalSpace}, []byte{journalSpace + 1} }

@@ -18,8 +18,9 @@ type Writer struct {
 
 	Indexed bool // also write index entries
 
-	key, record []byte
-	order       []int32 // indexes of the changes, sorted by key
+	log   EventWriter
+	key   []byte
+	order []int32 // indexes of the changes, sorted by key
 }
 
 // Write adds the changes and their event log records to a batch.
@@ -73,13 +74,9 @@ func (w *Writer) write(b *pebble.Batch, space byte, c *Change, value []byte) {
 }
 
 func (w *Writer) events(b *pebble.Batch, changes []Change) error {
-	w.record = w.record[:0]
-	first, last := Revision{}, int64(0)
+	set := func(key, record []byte) error { return b.Set(key, record, nil) }
 	for i := range changes {
 		c := &changes[i]
-		if len(w.record) == 0 {
-			first, last = c.Revision, c.Main
-		}
 		kind := Updated
 		switch {
 		case c.Deleted():
@@ -87,16 +84,43 @@ func (w *Writer) events(b *pebble.Batch, changes []Change) error {
 		case c.Version == 1 && !w.MissedDelete:
 			kind = Created
 		}
-		w.record = AppendEvent(w.record, last, c.Main, kind, c.Key)
-		last = c.Main
-		if len(w.record) < eventRecordLen && i+1 < len(changes) && follows(changes[i+1].Revision, c.Revision) {
-			continue
+		if err := w.log.Add(c.Revision, kind, c.Key, set); err != nil {
+			return err
 		}
-		w.key = AppendEventKey(w.key[:0], first)
-		if err := b.Set(w.key, w.record, nil); err != nil {
-			return fmt.Errorf("write event log at revision %d: %w", first.Main, err)
+	}
+	return w.log.Flush(set)
+}
+
+// EventWriter divides changes into records of the event log. Its methods pass each complete record
+// to set, which must not keep its arguments.
+type EventWriter struct {
+	first, last Revision // of record
+	key, record []byte
+}
+
+// Add adds the next change of a user key.
+func (w *EventWriter) Add(r Revision, kind EventKind, user []byte, set func(key, record []byte) error) error {
+	if len(w.record) >= eventRecordLen || !follows(r, w.last) {
+		if err := w.Flush(set); err != nil {
+			return err
 		}
-		w.record = w.record[:0]
+	}
+	if len(w.record) == 0 {
+		w.first, w.last = r, r
+	}
+	w.record, w.last = AppendEvent(w.record, w.last.Main, r.Main, kind, user), r
+	return nil
+}
+
+// Flush ends the current record.
+func (w *EventWriter) Flush(set func(key, record []byte) error) error {
+	if len(w.record) == 0 {
+		return nil
+	}
+	w.key = AppendEventKey(w.key[:0], w.first)
+	err := set(w.key, w.record)
+	if w.record = w.record[:0]; err != nil {
+		return fmt.Errorf("write event log at revision %d: %w", w.first.Main, err)
 	}
 	return nil
 }

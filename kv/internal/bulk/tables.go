@@ -1,0 +1,97 @@
+// Package bulk fills a new database with tables that it writes directly, and sorts records for them.
+// Unlike writes through a memtable, this writes each byte to the database once, whatever its size.
+package bulk
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// Scratch is a directory for temporary files, on the file system of the database.
+type Scratch struct {
+	Dir       string
+	FileBytes int   // size of a table, and of the records that are sorted in memory
+	MinFree   int64 // with less free space, writing the next FileBytes fails with ENOSPC
+}
+
+// checkSpace keeps the disk from becoming completely full. Pebble ends the process if it can't write
+// its manifest, and a running member may share the disk.
+func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.Dir, s.MinFree) }
+
+// Tables writes sorted records to tables, and adds these to a database.
+type Tables struct {
+	scratch Scratch
+	db      *pebble.DB
+	options sstable.WriterOptions
+
+	writer *sstable.Writer // of the current table; nil: none
+	paths  []string
+	starts [][]byte // the first key of each table in paths
+	cuts   [][]byte // the remaining starts of the tables that were ingested last
+}
+
+// NewTables returns a writer of tables for db. The caller must close it.
+func NewTables(s Scratch, db *pebble.DB, options sstable.WriterOptions) *Tables {
+	return &Tables{scratch: s, db: db, options: options}
+}
+
+// Set adds a record. The keys must ascend until the next call of Ingest.
+func (t *Tables) Set(key, value []byte) error {
+	// A table ends where one of the previous set starts, and at the end of a keyspace. Otherwise a
+	// small table could overlap the whole database, and one compaction would rewrite all of it.
+	cut := false
+	for len(t.cuts) > 0 && bytes.Compare(t.cuts[0], key) <= 0 {
+		cut, t.cuts = true, t.cuts[1:]
+	}
+	if t.writer == nil || cut || key[0] != t.starts[len(t.starts)-1][0] || t.writer.Raw().EstimatedSize() >= uint64(t.scratch.FileBytes) {
+		if err := t.startTable(key); err != nil {
+			return err
+		}
+	}
+	return t.writer.Set(key, value)
+}
+
+func (t *Tables) startTable(first []byte) error {
+	if err := t.Close(); err != nil {
+		return err
+	}
+	if err := t.scratch.checkSpace(); err != nil {
+		return err
+	}
+	path := filepath.Join(t.scratch.Dir, fmt.Sprint("table-", len(t.paths))) // Ingest has removed earlier ones
+	f, err := vfs.Default.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	t.writer = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.options)
+	t.paths, t.starts = append(t.paths, path), append(t.starts, bytes.Clone(first))
+	return nil
+}
+
+// Ingest durably moves the records into the database. Set may then start with a new set of tables.
+func (t *Tables) Ingest(ctx context.Context) error {
+	if err := t.Close(); err != nil || len(t.paths) == 0 {
+		return err
+	}
+	paths := t.paths
+	t.paths, t.starts, t.cuts = nil, nil, t.starts
+	return t.db.Ingest(ctx, paths)
+}
+
+// Close ends the current table. It leaves the files in the scratch directory.
+func (t *Tables) Close() error {
+	w := t.writer
+	if t.writer = nil; w == nil {
+		return nil
+	}
+	return w.Close()
+}

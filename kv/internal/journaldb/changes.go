@@ -1,0 +1,178 @@
+package journaldb
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Changes reads the changes of keys in the order of their revisions, in bounded memory.
+//
+// The event log has that order, but the versions are stored by key. So Changes takes a window of
+// events from the log, and reads their versions sorted by key, which visits each block once.
+type Changes struct {
+	Limits WindowLimits
+
+	db     pebble.Reader
+	log    *pebble.Iterator // at the next record of the event log; opened on first use
+	first  int64            // the first revision to read
+	last   int64            // the last revision that may be read
+	window []windowChange
+	next   int     // index in window
+	order  []int32 // the puts of the window, sorted by key
+	keys   []byte  // memory of the keys in window
+	values []byte  // memory of the stored values in window
+	events []mvcc.Event
+	seek   []byte
+	single []byte
+}
+
+// WindowLimits bound the memory of [Changes]. Tests lower them.
+type WindowLimits struct {
+	Changes    int
+	KeyBytes   int
+	ValueBytes int // further values are read one by one
+}
+
+// windowChange is an event, and the stored value of its version if that was read.
+type windowChange struct {
+	mvcc.Event
+	stored []byte
+}
+
+// NewChanges returns a reader of revisions up to last. The caller must close it.
+func NewChanges(db pebble.Reader, last int64) *Changes {
+	return &Changes{db: db, last: last, Limits: WindowLimits{Changes: 32 << 10, KeyBytes: 4 << 20, ValueBytes: 12 << 20}}
+}
+
+// Close releases the reader's iterator.
+func (r *Changes) Close() error {
+	if r.log == nil {
+		return nil
+	}
+	return r.log.Close()
+}
+
+// Visit visits the changes of a revision, until visit fails. Each call after the first must be for
+// the next revision. The history must not be purged. visit must not keep its argument.
+func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
+	r.first = cmp.Or(r.first, revision)
+	for at := (mvcc.Revision{Main: revision}); ; at.Sub++ {
+		if r.next == len(r.window) {
+			if err := errors.Join(r.readEvents(), r.readValues()); err != nil {
+				return err
+			}
+		}
+		if r.next == len(r.window) || r.window[r.next].Revision != at {
+			if at.Sub == 0 || r.next < len(r.window) && r.window[r.next].Main <= revision {
+				return fmt.Errorf("damaged store: the event log lacks change %d of revision %d", at.Sub, revision)
+			}
+			return nil
+		}
+		c, err := r.decode(&r.window[r.next])
+		if err == nil {
+			err = visit(c)
+		}
+		if err != nil {
+			return err
+		}
+		r.next++
+	}
+}
+
+// readEvents replaces the window by the next events. It is empty after the last revision.
+func (r *Changes) readEvents() (err error) {
+	r.window, r.keys, r.next = r.window[:0], r.keys[:0], 0
+	if r.log == nil {
+		lower, _ := mvcc.EventBounds(mvcc.Revision{})
+		upper := mvcc.AppendEventKey(nil, mvcc.Revision{Main: r.last + 1})
+		if r.log, err = r.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper}); err != nil {
+			return err
+		}
+		// The first change may be in the middle of a record.
+		if !r.log.SeekLT(mvcc.AppendEventKey(nil, mvcc.Revision{Main: r.first, Sub: 1})) && r.log.Error() == nil {
+			r.log.First()
+		}
+	}
+	for ; r.log.Valid() && len(r.window) < r.Limits.Changes && len(r.keys) < r.Limits.KeyBytes; r.log.Next() {
+		record, err := r.log.ValueAndErr()
+		if err != nil {
+			return err
+		}
+		if r.events, err = mvcc.AppendEvents(r.events[:0], r.log.Key(), record); err != nil {
+			return err
+		}
+		for _, e := range r.events {
+			if r.first <= e.Main && e.Main <= r.last {
+				r.keys = append(r.keys, e.Key...)
+				e.Key = r.keys[len(r.keys)-len(e.Key):]
+				r.window = append(r.window, windowChange{Event: e})
+			}
+		}
+	}
+	return r.log.Error()
+}
+
+// readValues reads the versions of the window's puts, as far as they fit into memory.
+func (r *Changes) readValues() (err error) {
+	r.order, r.values = r.order[:0], r.values[:0]
+	for i := range r.window {
+		if !r.window[i].Deleted {
+			r.order = append(r.order, int32(i))
+		}
+	}
+	slices.SortFunc(r.order, func(i, j int32) int {
+		return cmp.Or(bytes.Compare(r.window[i].Key, r.window[j].Key), int(j-i)) // the newest version comes first
+	})
+	for _, i := range r.order {
+		if len(r.values) >= r.Limits.ValueBytes {
+			break
+		}
+		start := len(r.values)
+		if r.values, err = r.appendStored(r.values, &r.window[i].Event); err != nil {
+			return err
+		}
+		r.window[i].stored = r.values[start:]
+	}
+	return nil
+}
+
+// appendStored appends the stored value of the version that a put has written.
+func (r *Changes) appendStored(dst []byte, e *mvcc.Event) ([]byte, error) {
+	r.seek = mvcc.AppendSuffix(mvcc.AppendPrefix(r.seek[:0], e.Key), e.Revision)
+	stored, closer, err := r.db.Get(r.seek)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return dst, fmt.Errorf("damaged store: the event log lists a put of key %q at revision %d, but the version is missing", e.Key, e.Main)
+	}
+	if err != nil {
+		return dst, err
+	}
+	dst = append(dst, stored...)
+	return dst, closer.Close()
+}
+
+// decode returns a change of the window. It is valid until the next call.
+func (r *Changes) decode(w *windowChange) (c mvcc.Change, err error) {
+	c = mvcc.Change{Key: w.Key, Revision: w.Revision}
+	if w.Deleted {
+		return c, nil
+	}
+	stored := w.stored
+	if stored == nil {
+		if r.single, err = r.appendStored(r.single[:0], &w.Event); err != nil {
+			return c, err
+		}
+		stored = r.single
+	}
+	var ok bool
+	if c.Meta, c.Value, ok = mvcc.SplitValue(stored, c.Main); !ok || c.Deleted() {
+		return c, fmt.Errorf("damaged store: invalid value of key %q at revision %d", c.Key, c.Main)
+	}
+	return c, nil
+}

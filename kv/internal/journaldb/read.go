@@ -1,0 +1,135 @@
+package journaldb
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// The state changes with each entry, and the record of the backup service only with a
+// [journal.Command]. So they have separate keys. Neither exists before the first such command.
+var (
+	stateKey         = mvcc.MetaKey("journal")
+	serviceRecordKey = mvcc.MetaKey("journal-record")
+)
+
+// Journal is the stored state of a journal.
+type Journal struct {
+	On         bool
+	Start, End Mark
+
+	version       uint64
+	serviceRecord []byte
+}
+
+// Read reads the state of the journal. It is zero if backups were never set.
+func Read(db pebble.Reader) (j Journal, err error) {
+	stored, ok, err := engine.Get(db, stateKey)
+	if err != nil || !ok {
+		return j, err
+	}
+	d := newDecoder(stored)
+	j = Journal{On: d.uint() != 0, version: d.uint(), Start: d.mark(), End: d.mark()}
+	if d.failed || len(d.rest) > 0 {
+		return j, errors.New("damaged store: can't decode the state of the journal")
+	}
+	if stored, _, err = engine.Get(db, serviceRecordKey); len(stored) > 0 {
+		j.serviceRecord = stored
+	}
+	return j, err
+}
+
+// State returns the state in the form that backups use.
+func (j *Journal) State() journal.State {
+	return journal.State{
+		On:            j.On,
+		Start:         j.Start.Position,
+		End:           j.End.Position,
+		StartRevision: j.Start.Revision,
+		Bytes:         j.End.bytes - j.Start.bytes,
+		OwnBytes:      j.End.ownBytes - j.Start.ownBytes,
+		Version:       j.version,
+		Record:        j.serviceRecord,
+	}
+}
+
+// Entries visits the stored entries with after < Seq <= through, until visit fails. visit also gets
+// the revision of the store before the entry. It must not keep the entry.
+func Entries(db pebble.Reader, after, through uint64, visit func(e *journal.Entry, before int64) error) error {
+	_, err := walk(db, after, through, visit)
+	return err
+}
+
+// walk is like [Entries], and returns the mark at through.
+func walk(db pebble.Reader, after, through uint64, visit func(*journal.Entry, int64) error) (Mark, error) {
+	if after >= through {
+		return Mark{}, nil
+	}
+	w := walker{after: after, through: through, visit: visit}
+	_, upper := mvcc.JournalBounds()
+	err := mvcc.VisitEntries(db, mvcc.AppendJournalKey(nil, after+1), upper, func(it *pebble.Iterator) (bool, error) {
+		record, err := it.ValueAndErr()
+		if err == nil {
+			err = w.read(record)
+		}
+		return err == nil && w.after < through && it.Next(), err
+	})
+	if w.after < through {
+		err = cmp.Or(err, w.damaged())
+	}
+	return w.at, err
+}
+
+// walker visits a range of entries in consecutive records.
+type walker struct {
+	after, through uint64 // the entries that are left to visit
+	visit          func(*journal.Entry, int64) error
+	at             Mark // after the last entry that was decoded
+	entry          journal.Entry
+}
+
+// read visits the entries of the next record.
+func (w *walker) read(record []byte) error {
+	d := newDecoder(record)
+	if w.at = d.mark(); d.failed || w.at.Seq > w.after {
+		return w.damaged()
+	}
+	for len(d.rest) > 0 && w.after < w.through {
+		before := w.at.Revision
+		if d.entry(&w.entry, &w.at); d.failed {
+			return w.damaged()
+		}
+		if w.at.Seq <= w.after {
+			continue
+		}
+		w.after++
+		if err := w.visit(&w.entry, before); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *walker) damaged() error {
+	return fmt.Errorf("damaged store: entry %d of the journal is missing or invalid", w.after+1)
+}
+
+// Remove deletes the journal and its state. The caller must flush the database.
+func Remove(db *pebble.DB) (err error) {
+	if _, ok, err := engine.Get(db, stateKey); err != nil || !ok {
+		return err
+	}
+	b := db.NewBatch()
+	defer func() { err = cmp.Or(err, b.Close()) }()
+	lower, upper := mvcc.JournalBounds()
+	if err := errors.Join(b.DeleteRange(lower, upper, nil), b.Delete(stateKey, nil), b.Delete(serviceRecordKey, nil)); err != nil {
+		return err
+	}
+	return db.Apply(b, pebble.NoSync)
+}

@@ -1,0 +1,114 @@
+package journaldb
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Writer changes the journal during an Apply call. It keeps the changes in memory until
+// [Writer.Write] adds them to the last batch of the call.
+type Writer struct {
+	Journal // including the changes that are not written yet
+
+	db         pebble.Reader
+	stored     Journal // as in db
+	record     []byte  // the entries after recordFrom
+	recordFrom uint64
+	key, state []byte // reused buffers
+}
+
+// maxKeptRecord bounds the buffer that is reused by the next Apply call, in bytes.
+const maxKeptRecord = 1 << 20
+
+// NewWriter returns a writer for the journal in db.
+func NewWriter(db pebble.Reader) (Writer, error) {
+	j, err := Read(db)
+	return Writer{Journal: j, db: db, stored: j}, err
+}
+
+// Add appends an entry, and ignores its position. The journal must be on.
+func (w *Writer) Add(e *journal.Entry) (err error) {
+	if len(w.record) == 0 {
+		w.record, w.recordFrom = appendMark(append(w.record, format), w.End), w.End.Seq
+	}
+	before := len(w.record)
+	if w.record, err = appendEntry(w.record, e, w.End.Revision); err != nil {
+		return err
+	}
+	w.End.advance(e, len(w.record)-before)
+	return nil
+}
+
+// Apply executes a command at the given revision of the store. It keeps c.Record. After
+// [journal.ErrStale] nothing has changed.
+func (w *Writer) Apply(c *journal.Command, revision int64) error {
+	if c.Version != w.version {
+		return journal.ErrStale
+	}
+	w.version, w.serviceRecord = w.version+1, nil
+	if len(c.Record) > 0 {
+		w.serviceRecord = c.Record
+	}
+	if c.On != w.On {
+		w.On = c.On
+		w.Restart(c.Seed, revision)
+		return nil
+	}
+	return w.trim(c.Trim)
+}
+
+// Restart empties the journal at a position to which no entry leads.
+func (w *Writer) Restart(seed, revision int64) {
+	w.End = Mark{Position: w.End.Next(seed, revision), Revision: revision}
+	w.Start, w.record = w.End, w.record[:0]
+}
+
+// trim removes the entries up to seq. It reads at most one record. If seq is in the middle of that
+// record, the record stays until a later trim removes its last entry.
+func (w *Writer) trim(seq uint64) (err error) {
+	ignore := func(*journal.Entry, int64) error { return nil }
+	switch {
+	case seq <= w.Start.Seq:
+	case seq >= w.End.Seq:
+		w.Start, w.record = w.End, w.record[:0]
+	case len(w.record) > 0 && seq > w.recordFrom:
+		unwritten := walker{after: seq - 1, through: seq, visit: ignore}
+		err = unwritten.read(w.record)
+		w.Start = unwritten.at
+	default:
+		w.Start, err = walk(w.db, seq-1, seq, ignore)
+	}
+	return err
+}
+
+// Write adds the changes since the last call to b, which the caller must apply.
+func (w *Writer) Write(b *pebble.Batch) error {
+	old := w.stored
+	if w.version == old.version && w.End == old.End {
+		return nil
+	}
+	w.stored = w.Journal
+	w.state = binary.AppendUvarint(append(w.state[:0], format), protowire.EncodeBool(w.On))
+	w.state = appendMark(appendMark(binary.AppendUvarint(w.state, w.version), w.Start), w.End)
+	err := b.Set(stateKey, w.state, nil)
+	if w.version != old.version {
+		err = errors.Join(err, b.Set(serviceRecordKey, w.serviceRecord, nil))
+	}
+	if last := min(w.Start.Seq, old.End.Seq); last > old.Start.Seq {
+		err = errors.Join(err, b.DeleteRange(mvcc.AppendJournalKey(nil, old.Start.Seq+1), mvcc.AppendJournalKey(nil, last+1), nil))
+	}
+	if len(w.record) > 0 {
+		w.key = mvcc.AppendJournalKey(w.key[:0], w.End.Seq)
+		err = errors.Join(err, b.Set(w.key, w.record, nil))
+	}
+	if w.record = w.record[:0]; cap(w.record) > maxKeptRecord {
+		w.record = nil
+	}
+	return err
+}

@@ -1,0 +1,177 @@
+// Package load builds the database of a store from a backup; see kv.Load.
+//
+// It makes no random reads or writes, so its time is nearly proportional to the size of the backup.
+// It has three steps, and each writes one set of tables:
+//
+//  1. The versions of the full backup arrive sorted, and are written as they come.
+//  2. The changes of the entries are sorted by key.
+//  3. One scan of all versions checks them, and derives the event log and the keys of leases.
+//
+// The index is not written. A store with large values builds it in the background when it is opened.
+package load
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2/sstable"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/kv/internal/bulk"
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Loader implements [journal.Loader]. It returns an [etcdsnap.ErrDamaged] for input that no store can
+// have produced, except that keys may be missing entirely. After an error, all its methods fail.
+type Loader struct {
+	ctx      context.Context
+	database *engine.Database
+	tables   *bulk.Tables
+	sorter   bulk.Sorter
+	err      error
+
+	begin       engine.State // the revisions of the full backup; zero before Begin
+	state       engine.State // the revisions after the last entry
+	unversioned unversioned
+
+	position   *journal.Position // of the last entry; nil before the first one
+	nextChange mvcc.Revision     // the lowest one that may follow; zero if the last entry changes no keys
+
+	key, lastKey, value []byte // encoded versions
+}
+
+// New returns a loader that fills the empty database d. The caller must close it.
+func New(ctx context.Context, d *engine.Database, scratch bulk.Scratch, options sstable.WriterOptions) *Loader {
+	return &Loader{ctx: ctx, database: d, tables: bulk.NewTables(scratch, d.DB, options), sorter: bulk.Sorter{Scratch: scratch}}
+}
+
+// Close closes the temporary files that are still open after an error.
+func (l *Loader) Close() {
+	_ = l.tables.Close()
+	_ = l.sorter.Close()
+}
+
+// step calls f, unless an earlier step has failed or Begin was not called.
+func (l *Loader) step(f func() error) error {
+	if l.err = cmp.Or(l.err, l.ctx.Err()); l.err == nil && l.begin.Current == 0 {
+		l.err = etcdsnap.Damaged("it does not begin with the state of the store")
+	}
+	if l.err == nil {
+		l.err = f()
+	}
+	return l.err
+}
+
+// maxRevision leaves room for the revisions that follow.
+const maxRevision = math.MaxInt64 - 1
+
+// Begin implements [journal.Loader].
+func (l *Loader) Begin(st etcdsnap.State) error {
+	switch {
+	case l.err != nil:
+	case l.begin.Current != 0:
+		l.err = etcdsnap.Damaged("it has the state of the store twice")
+	case st.Revision < 1 || st.Revision > maxRevision || st.Compacted < -1 || st.Compacted > st.Revision:
+		l.err = etcdsnap.Damaged("it has revision %d and is compacted at revision %d", st.Revision, st.Compacted)
+	default:
+		l.begin = engine.State{Current: st.Revision, Compacted: st.Compacted}
+		l.state, l.unversioned = l.begin, newUnversioned()
+		l.err = l.unversioned.apply(&journal.Entry{Leases: st.Leases, Auth: &journal.AuthChange{Auth: st.Auth}})
+	}
+	return l.err
+}
+
+// Version implements [journal.Loader].
+func (l *Loader) Version(c etcdsnap.Change) error {
+	return l.step(func() error {
+		l.key, l.lastKey = l.lastKey, l.key
+		if err := l.encode(c); err != nil {
+			return err
+		}
+		if l.position != nil || c.ModRevision > l.begin.Current || bytes.Compare(l.key, l.lastKey) <= 0 {
+			return etcdsnap.Damaged("the version of key %q at revision %d is out of order", c.Key, c.ModRevision)
+		}
+		return l.tables.Set(l.key, l.value)
+	})
+}
+
+// encode sets l.key and l.value to the stored form of c.
+func (l *Loader) encode(c etcdsnap.Change) error {
+	if c.KeyValue == nil || !c.Valid() || c.Sub == mvcc.Newest {
+		return etcdsnap.Damaged("invalid change of key %q at revision %d", c.GetKey(), c.GetModRevision())
+	}
+	l.key = mvcc.AppendSuffix(mvcc.AppendPrefix(l.key[:0], c.Key), mvcc.Revision{Main: c.ModRevision, Sub: c.Sub})
+	if l.value = l.value[:0]; !c.Deleted() {
+		var head [mvcc.MaxMetaLen]byte
+		n := mvcc.PutMeta(head[:], c.ModRevision, mvcc.Meta{Create: c.CreateRevision, Version: c.Version, Lease: c.Lease})
+		l.value = append(append(l.value, head[:n]...), c.Value...)
+	}
+	return nil
+}
+
+// Entry implements [journal.Loader].
+func (l *Loader) Entry(e *journal.Entry) error {
+	return l.step(func() error {
+		if err := l.checkEntry(e); err != nil {
+			return err
+		}
+		if l.position == nil {
+			l.position = new(journal.Position)
+		}
+		*l.position, l.nextChange = e.Position, mvcc.Revision{}
+		switch {
+		case e.Revision > l.state.Current:
+			l.state.Current, l.nextChange = e.Revision, mvcc.Revision{Main: e.Revision}
+		case e.Compacted == 0 && len(e.Leases) == 0 && len(e.Revoked) == 0 && e.Auth == nil:
+			l.state.Compacted = max(l.state.Compacted, 0) // see journal.Entry
+		}
+		l.state.Compacted = cmp.Or(e.Compacted, l.state.Compacted)
+		return l.unversioned.apply(e)
+	})
+}
+
+// checkEntry returns an error unless e can follow the last entry.
+func (l *Loader) checkEntry(e *journal.Entry) error {
+	switch st := &l.state; {
+	case e == nil:
+		return etcdsnap.Damaged("an entry is missing")
+	case l.position != nil && e.Position != l.position.Next(e.Stamp, e.Revision):
+		return etcdsnap.Damaged("entry %d does not follow entry %d", e.Seq, l.position.Seq)
+	case e.Revision != st.Current && e.Revision != st.Current+1 || e.Revision > maxRevision:
+		return etcdsnap.Damaged("entry %d has revision %d, after revision %d", e.Seq, e.Revision, st.Current)
+	case e.Compacted != 0 && (e.Compacted <= st.Compacted || e.Compacted > e.Revision):
+		return etcdsnap.Damaged("entry %d compacts at revision %d, which can't be read", e.Seq, e.Compacted)
+	}
+	return nil
+}
+
+// Change implements [journal.Loader].
+func (l *Loader) Change(c etcdsnap.Change) error {
+	return l.step(func() error {
+		if err := l.encode(c); err != nil {
+			return err
+		}
+		if c.ModRevision != l.nextChange.Main || c.Sub < l.nextChange.Sub {
+			return etcdsnap.Damaged("the change of key %q at revision %d is out of order", c.Key, c.ModRevision)
+		}
+		l.nextChange.Sub = c.Sub + 1
+		return l.sorter.Add(l.key, l.value)
+	})
+}
+
+// Finish writes everything except the state, which it returns.
+func (l *Loader) Finish() (engine.State, error) {
+	ingest := func() error { return l.tables.Ingest(l.ctx) }
+	writeChanges := func() error { return l.sorter.Drain(l.ctx, l.tables.Set) }
+	writeUnversioned := func() error { return l.unversioned.write(l.tables.Set) }
+	for _, f := range []func() error{ingest, writeChanges, ingest, l.scanVersions, l.writeDerived, writeUnversioned, ingest} {
+		if err := l.step(f); err != nil {
+			return engine.State{}, err
+		}
+	}
+	return l.state, nil
+}

@@ -1,0 +1,94 @@
+package load
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/kv/internal/auth"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// maxLeaseTTL is kv.MaxLeaseTTL.
+const maxLeaseTTL = 9_000_000_000
+
+// unversioned holds the leases, users and roles in memory, as a running store does.
+type unversioned struct {
+	leases       map[int64]etcdsnap.Lease
+	users        map[string]*authpb.User
+	roles        map[string]*authpb.Role
+	authEnabled  bool
+	authRevision uint64
+}
+
+func newUnversioned() unversioned {
+	return unversioned{leases: map[int64]etcdsnap.Lease{}, users: map[string]*authpb.User{}, roles: map[string]*authpb.Role{}}
+}
+
+// apply applies the changes of leases, users and roles in e.
+func (u *unversioned) apply(e *journal.Entry) error {
+	for _, l := range e.Leases {
+		if l.ID == 0 || l.TTL < 1 || l.TTL > maxLeaseTTL || l.Remaining < 0 {
+			return etcdsnap.Damaged("lease %x has a TTL of %d seconds, of which %d remain", l.ID, l.TTL, l.Remaining)
+		}
+		u.leases[l.ID] = l
+	}
+	for _, id := range e.Revoked {
+		delete(u.leases, id)
+	}
+	if e.Auth == nil {
+		return nil
+	}
+	u.authEnabled, u.authRevision = e.Auth.Enabled, e.Auth.Revision
+	return cmp.Or(update(u.users, e.Auth.Users, e.Auth.DeletedUsers), update(u.roles, e.Auth.Roles, e.Auth.DeletedRoles))
+}
+
+// userOrRole is a user or a role.
+type userOrRole interface {
+	proto.Message
+	GetName() []byte
+}
+
+func update[M userOrRole](all map[string]M, changed []M, deleted []string) error {
+	for _, m := range changed {
+		if len(m.GetName()) == 0 {
+			return etcdsnap.Damaged("a user or role has no name")
+		}
+		all[string(m.GetName())] = proto.CloneOf(m)
+	}
+	for _, name := range deleted {
+		delete(all, name)
+	}
+	return nil
+}
+
+// write passes the records of the leases, users and roles to set, sorted by key.
+func (u *unversioned) write(set func(key, value []byte) error) error {
+	for _, id := range slices.SortedFunc(maps.Keys(u.leases), func(a, b int64) int { return cmp.Compare(uint64(a), uint64(b)) }) {
+		if err := set(mvcc.LeaseKey(id), mvcc.EncodeLease(u.leases[id].TTL, u.leases[id].Remaining)); err != nil {
+			return err
+		}
+	}
+	empty := auth.New()
+	if !u.authEnabled && u.authRevision == empty.Revision() && len(u.users)+len(u.roles) == 0 {
+		return nil // a store that never had users has no records of them
+	}
+	users, roles := slices.Collect(maps.Values(u.users)), slices.Collect(maps.Values(u.roles))
+	_, records, err := auth.Replace(empty, u.authEnabled, u.authRevision, users, roles)
+	if err != nil {
+		return etcdsnap.Damaged("%v", err)
+	}
+	slices.SortFunc(records, func(a, b auth.Record) int { return bytes.Compare(a.Key, b.Key) })
+	for _, r := range records {
+		if err := set(r.Key, r.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}

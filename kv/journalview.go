@@ -1,0 +1,129 @@
+package kv
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/journaldb"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// View implements [journal.Store].
+func (j storeJournal) View(ctx context.Context, read func(context.Context, journal.View) error) error {
+	return j.s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
+		stored, err := journaldb.Read(sn)
+		if err != nil {
+			return err
+		}
+		st.Journal = stored.State()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer d.AfterRetired(cancel)()
+		return read(ctx, &journalView{db: d.DB, snapshot: sn, state: st})
+	})
+}
+
+// journalView implements [journal.View].
+type journalView struct {
+	db       *pebble.DB
+	snapshot *pebble.Snapshot
+	state    *engine.State
+}
+
+// Journal implements [journal.View].
+func (v *journalView) Journal() *journal.State { return &v.state.Journal }
+
+// State implements [journal.View].
+func (v *journalView) State() (etcdsnap.State, error) {
+	st, err := exportState(v.snapshot, v.state)
+	st.Alarms = nil
+	return st, err
+}
+
+// progressBytes is the size of the versions between two reports of progress.
+const progressBytes = 4 << 20
+
+// Versions implements [journal.View]. Pebble's block cache resists scans: blocks that are read once
+// don't displace those that are read often.
+func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (uint32, error) {
+	st := v.state
+	h := newVersionHash(newHash(), st.Current, st.Compacted)
+	kv := &mvccpb.KeyValue{}
+	var seen []byte // the last key that has a version at the compacted revision
+	var unreported, percent int
+	err := eachVersion(ctx, v.snapshot, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
+		// The hash covers only the versions that a range can return.
+		if c.Main != st.Compacted || !c.Deleted() && !bytes.Equal(c.Key, seen) {
+			h.add(&c)
+		}
+		if c.Main == st.Compacted {
+			seen = append(seen[:0], c.Key...)
+		}
+		if unreported += mvcc.BatchBytes(c.Key, c.Value); unreported >= progressBytes && progress != nil {
+			unreported, percent = 0, max(percent, v.percentBefore(c.Key))
+			progress(percent)
+		}
+		return visit(exportChange(kv, &c))
+	})
+	if err != nil {
+		return 0, err
+	}
+	if progress != nil {
+		progress(100)
+	}
+	return h.Sum32(), nil
+}
+
+// percentBefore estimates the share of the versions that come before key. It is below 100.
+func (v *journalView) percentBefore(key []byte) int {
+	lower, upper := mvcc.VersionBounds()
+	before, beforeErr := v.db.EstimateDiskUsage(lower, mvcc.AppendPrefix(nil, key))
+	all, allErr := v.db.EstimateDiskUsage(lower, upper)
+	if beforeErr != nil || allErr != nil || all == 0 {
+		return 0
+	}
+	return int(min(99, 100*before/all))
+}
+
+// Entries implements [journal.View].
+func (v *journalView) Entries(
+	ctx context.Context, after, through uint64, entry func(*journal.Entry) error, change func(etcdsnap.Change) error,
+) (err error) {
+	if j := v.Journal(); after < j.Start.Seq || through > j.End.Seq || after > through {
+		return fmt.Errorf("kv: can't read the entries after %d up to %d: the journal has those after %d up to %d",
+			after, through, j.Start.Seq, j.End.Seq)
+	}
+	changes := journaldb.NewChanges(v.snapshot, v.state.Current)
+	defer func() { err = cmp.Or(err, changes.Close()) }()
+	kv := &mvccpb.KeyValue{}
+	var size int64 // of the changes of the current entry
+	visitChange := func(c mvcc.Change) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		size += int64(len(c.Key) + len(c.Value))
+		return change(exportChange(kv, &c))
+	}
+	return journaldb.Entries(v.snapshot, after, through, func(e *journal.Entry, before int64) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		revision, want := e.Revision, e.Bytes
+		if err := entry(e); err != nil || change == nil || revision == before {
+			return err
+		}
+		size = 0
+		if err := changes.Visit(revision, visitChange); err != nil || size == want {
+			return err
+		}
+		return fmt.Errorf("damaged store: the changes of revision %d have %d bytes, but the journal says %d", revision, size, want)
+	})
+}
