@@ -4,7 +4,6 @@ package target
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -64,7 +63,7 @@ func Open(ctx context.Context, c Config, opt Options) (Target, error) {
 	if c.IsDirectory() {
 		return openDirectory(ctx, c, opt)
 	}
-	return nil, errors.ErrUnsupported
+	return openBucket(ctx, c)
 }
 
 // checkName returns an error unless name is a relative path that stays inside of a target on every system.

@@ -1,0 +1,77 @@
+package s3test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+const weedIdentities = `{"identities": [{
+	"name": "test",
+	"credentials": [{"accessKey": %q, "secretKey": %q}],
+	"actions": ["Admin", "Read", "Write", "List"]
+}]}`
+
+// StartWeed starts SeaweedFS. It skips the test if [WeedVariable] is not set. Stop kills the process.
+func StartWeed(t testing.TB) *Server {
+	t.Helper()
+	program := os.Getenv(WeedVariable)
+	if program == "" {
+		t.Skipf("%s does not name SeaweedFS's program", WeedVariable)
+	}
+	dir, addrs := t.TempDir(), loopback.Addrs(t, 8)
+	identities := filepath.Join(dir, "identities.json")
+	args := []string{
+		"-logtostderr", "server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
+		"-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-master.electionTimeout=300ms",
+		"-master.heartbeatInterval=100ms", "-volume.max=200", "-volume.minFreeSpace=0",
+		"-filer", "-filer.localSocket=" + filepath.Join(dir, "filer.sock"),
+		"-s3", "-s3.localSocket=" + filepath.Join(dir, "s3.sock"), "-s3.ip.bind=127.0.0.1",
+		"-s3.config=" + identities, "-s3.iam=false", "-s3.port.iceberg=0",
+	}
+	for i, name := range []string{"s3", "master", "volume", "filer"} {
+		_, httpPort, _ := net.SplitHostPort(addrs[2*i])
+		_, grpcPort, _ := net.SplitHostPort(addrs[2*i+1])
+		args = append(args, "-"+name+".port="+httpPort, "-"+name+".port.grpc="+grpcPort)
+	}
+	process := &testproc.Process{Log: filepath.Join(dir, "weed.log"), Env: []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="}}
+	s := &Server{
+		Endpoint: "http://" + addrs[0],
+		t:        t,
+		client:   &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
+		stop:     process.Kill,
+	}
+	s.start = func() {
+		if process.Running() {
+			return
+		}
+		s.check(process.Start(program, args...))
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+		defer cancel()
+		if err := testproc.Await(ctx, s.probe, process); err != nil {
+			t.Fatalf("SeaweedFS did not start: %v\n%s", err, process.LastLines(20))
+		}
+	}
+	s.check(os.WriteFile(identities, fmt.Appendf(nil, weedIdentities, AccessKey, SecretKey), 0o600))
+	t.Cleanup(s.Stop)
+	s.Start()
+	return s
+}
+
+// probe creates the bucket, and returns nil if an object can be stored in it.
+func (s *Server) probe() error {
+	_, _ = s.send(http.MethodPut, "", nil, nil) // fails if the bucket exists
+	if _, err := s.send(http.MethodPut, "probe", nil, make([]byte, 64<<10)); err != nil {
+		return err
+	}
+	_, err := s.send(http.MethodDelete, "probe", nil, nil)
+	return err
+}
