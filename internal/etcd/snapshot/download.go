@@ -33,12 +33,20 @@ func Download(
 func DownloadAs(
 	ctx context.Context, conn grpc.ClientConnInterface, path, name string, progress func(step string, percent int),
 ) (size int64, err error) {
+	return writeFile(ctx, path, name, func(write func(io.Reader, int64) error) error {
+		return receive(ctx, conn, progress, write)
+	})
+}
+
+// writeFile writes a snapshot to path in the format of name, syncs and verifies the file, and returns its
+// size. produce must call write once, with the plain snapshot and its size.
+func writeFile(ctx context.Context, path, name string, produce func(write func(io.Reader, int64) error) error) (size int64, err error) {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
 	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
-	err = receive(ctx, conn, progress, func(r io.Reader, size int64) error {
+	err = produce(func(r io.Reader, size int64) error {
 		p, w := packingOf(name), &fileWriter{file: file}
 		if !p.compresses() {
 			if err := w.expect(size); err != nil {

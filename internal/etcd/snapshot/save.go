@@ -12,8 +12,10 @@
 package snapshot
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
+	"hash"
 	"io"
 
 	"github.com/musterhq/muster/kv"
@@ -50,6 +52,33 @@ func Save(ctx context.Context, w io.Writer, s Store, opt SaveOptions) error {
 	}
 	_, err = w.Write(sum.Sum(nil))
 	return err
+}
+
+// SaveAs is like [DownloadAs] for a store in this process. It calls progress as [Save] does.
+func SaveAs(ctx context.Context, s Store, path, name string, progress func(percent int)) (size int64, err error) {
+	db, err := s.Export(ctx, progress)
+	if err != nil {
+		return 0, err
+	}
+	defer db.Close()
+	return writeFile(ctx, path, name, func(write func(io.Reader, int64) error) error {
+		sum := sha256.New()
+		return write(io.MultiReader(io.TeeReader(contextReader{ctx, db}, sum), &sumReader{hash: sum}), db.Size+ChecksumLen)
+	})
+}
+
+// sumReader reads the checksum of what was written to its hash before the first Read.
+type sumReader struct {
+	hash hash.Hash
+	sum  *bytes.Reader
+}
+
+// Read implements io.Reader.
+func (r *sumReader) Read(b []byte) (int, error) {
+	if r.sum == nil {
+		r.sum = bytes.NewReader(r.hash.Sum(nil))
+	}
+	return r.sum.Read(b)
 }
 
 const bufferSize = 1 << 20
