@@ -118,7 +118,7 @@ find each other, form a cluster, and replace members that fail.
 		}},
 		{"Tokens and certificates:", []*cobra.Command{a.certCommand(), a.tokenCommand()}},
 		{"Backup, recovery and migration:", []*cobra.Command{
-			a.abandonCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand(),
+			a.abandonCommand(), a.backupCommand(), a.migrateCommand(), a.recoverCommand(), restore, a.snapshotCommand(),
 		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})

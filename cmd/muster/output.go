@@ -66,6 +66,21 @@ func (a *app) newProgress() func(format string, args ...any) {
 	}
 }
 
+// newStepProgress is like newProgress, but doesn't print the same line twice in a row. It is for work that
+// may take hours.
+func (a *app) newStepProgress() func(format string, args ...any) {
+	printed, last := time.Now(), ""
+	return func(format string, args ...any) {
+		if time.Since(printed) < time.Second {
+			return
+		}
+		if line := fmt.Sprintf(format, args...); line != last {
+			printed, last = time.Now(), line
+			printf(a.err, "%s\n", line)
+		}
+	}
+}
+
 // maxColumnWidth is the width of the widest cell to which the other cells of its column are padded.
 // A wider cell shifts the rest of its own row, so that it doesn't add its size to every row.
 const maxColumnWidth = 64

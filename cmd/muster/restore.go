@@ -25,9 +25,14 @@ const (
 
 func (a *app) restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "restore FILE --data-dir DIR",
-		Short: "Create a new cluster from a snapshot of muster or etcd",
-		Long: `Create a data directory for a member of a new cluster, with the contents of a snapshot.
+		Use:   "restore FILE|--from TARGET --data-dir DIR",
+		Short: "Create a new cluster from backups, or from a snapshot of muster or etcd",
+		Long: `Create a data directory for a member of a new cluster, with the contents of a snapshot,
+or with the state of any moment in the backups on a target (see ` + "`muster help backup`" + `).
+
+  muster restore backup.db --data-dir DIR
+  muster restore --from s3://bucket/prefix --at '2026-12-01 10:04' --data-dir DIR
+
 Stop all members of the old cluster. Run the command with the same file and options on
 each machine, and start the nodes as usual: they found one cluster as soon as all seeds
 respond. Nodes that were restored from different files don't serve.
@@ -47,7 +52,8 @@ Keys, their history, leases, users, roles and alarms are restored.
 Clients that keep a copy of the data by watching, as Kubernetes does, may have seen
 newer revisions than the snapshot has. Use --bump-revision with a number that is
 larger than the number of writes since the snapshot, such as 1000000000, and
---mark-compacted, so that these clients read everything again.
+--mark-compacted, so that these clients read everything again. With --from, both are the
+default; --bump-revision 0 keeps the revisions and their history.
 
 DIR must have no files of muster. Its disk needs as much free space as the plain snapshot has,
 and as much again for a temporary copy unless FILE is the plain snapshot; TMPDIR names
@@ -99,6 +105,17 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 	}
 	ignoreFlags(flags, "initial-advertise-peer-urls", "initial-memory-map-size", "wal-dir")
 	cmd.Args = wantArgs(1, 1)
+	var source *backupSource
+	if !likeEtcdutl {
+		source = a.newBackupSource(flags).withKeys().withMoment()
+		flags.Lookup("from").Usage = "directory or s3://BUCKET/PREFIX with the backups to restore, instead of FILE"
+		cmd.Args = func(cmd *cobra.Command, args []string) error {
+			if flags.Changed("from") {
+				return noArgs(cmd, args)
+			}
+			return wantArgs(1, 1)(cmd, args)
+		}
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if opt.BumpRevision < 0 {
 			return exit.Usagef("--bump-revision %d: revisions can't decrease", opt.BumpRevision)
@@ -122,6 +139,18 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 			if !flags.Changed("cluster") {
 				node.Cluster = cmp.Or(token, node.Cluster)
 			}
+		}
+		switch {
+		case len(args) == 0:
+			return a.restoreBackup(cmd, out, source, dir, opt)
+		case isTarget(args[0]) && likeEtcdutl:
+			return exit.Usagef("%s is not a snapshot file; to restore the backups in it, run `muster restore --from %s`",
+				args[0], shellWord(args[0]))
+		case isTarget(args[0]):
+			source.config.Location = args[0]
+			return a.restoreBackup(cmd, out, source, dir, opt)
+		case source != nil && source.givenFlag() != "":
+			return exit.Usagef("--%s needs --from TARGET; it does not apply to a snapshot", source.givenFlag())
 		}
 		if etcddata.IsDirectory(args[0]) {
 			return a.restoreEtcdDirectory(cmd, out, args[0], dir, opt)
@@ -150,18 +179,24 @@ func printRestoration(w io.Writer, r muster.Restoration, seeds string) {
 	printf(w, `Restored into %s: member %s (%s) of the new cluster %q, from snapshot %s.
 
 Restore the same file on the other machines, or leave their data directories empty.
-All nodes need the same seeds. Start this member:
-  muster serve --name %[2]s --cluster %[4]s --data-dir %[1]s --seeds %[6]s
-`, r.Dir, r.Name, r.ID, r.Cluster, r.Backup, cmp.Or(seeds, "PEER-ADDRESSES"))
+`, r.Dir, r.Name, r.ID, r.Cluster, r.Backup)
+	printHowToStart(w, r, seeds, "A snapshot")
+}
+
+// printHowToStart prints how to start a restored node. source names what it was restored from.
+func printHowToStart(w io.Writer, r muster.Restoration, seeds, source string) {
+	printf(w, `All nodes need the same seeds. Start this member:
+  muster serve --name %s --cluster %s --data-dir %s --seeds %s
+`, r.Name, r.Cluster, r.Dir, cmp.Or(seeds, "PEER-ADDRESSES"))
 	if seeds == "" {
 		printf(w, `Or start this node without --seeds, as the only member of cluster %s, and the others with:
   muster serve --join-only --cluster %s --seeds PEER-ADDRESS-OF-%s
 `, r.ClusterID, r.Cluster, strings.ToUpper(r.Name))
 	}
 	printf(w, `
-A snapshot holds no token and no TLS settings. If the old cluster had a token, add --token-file FILE
+%s holds no token and no TLS settings. If the old cluster had a token, add --token-file FILE
 on every node, or the data is served in plain text. Its clients then need new certificates.
-`)
+`, source)
 }
 
 // keepsDefaultName reports whether a node whose start has failed with err must be started as

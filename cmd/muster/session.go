@@ -20,6 +20,7 @@ type session struct {
 	style style        // of --write-out
 	hex   bool         // print keys and values in hexadecimal
 	etcd  *client.Conn // set by apiCommand
+	local bool         // the command uses no member after all, so none is asked to explain an error
 }
 
 // clientCommand adds the flags for connecting to a member to cmd, and makes cmd call
@@ -32,7 +33,11 @@ func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s 
 // that its error says so.
 func needsServer(run func(context.Context, *session, []string) error) func(context.Context, *session, []string) error {
 	return func(ctx context.Context, s *session, args []string) error {
-		return s.ExplainLibrary(ctx, run(ctx, s, args))
+		err := run(ctx, s, args)
+		if s.local {
+			return err
+		}
+		return s.ExplainLibrary(ctx, err)
 	}
 }
 
@@ -89,6 +94,9 @@ func commandGroup(name, short string, commands ...*cobra.Command) *cobra.Command
 
 // withReasons adds the output of `muster why` to the error of a command that has timed out.
 func (s *session) withReasons(ctx context.Context, err error) error {
+	if s.local {
+		return err
+	}
 	endpoint, why := s.Explain(ctx, err)
 	if why == nil {
 		return err

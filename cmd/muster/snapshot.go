@@ -27,7 +27,7 @@ func (a *app) snapshotCommand() *cobra.Command {
 		Short: "Save a backup of the cluster to a file, or check or restore such a file",
 		Long: `A snapshot is a file with the whole contents of the store at one revision: a backup
 of the cluster. It has etcd's format, so both ` + "`muster restore` and `etcdutl snapshot restore`" + `
-create a new cluster from it.`,
+create a new cluster from it. For regular backups, see ` + "`muster help backup`.",
 	}
 	cmd.AddCommand(a.snapshotRestoreCommand(), a.snapshotSaveCommand(), a.snapshotStatusCommand())
 	return cmd
@@ -90,33 +90,51 @@ var unsupportedExtensions = []string{".7z", ".br", ".bz2", ".lz4", ".lzma", ".tb
 
 // saveSnapshot saves a snapshot to a file, and returns the size of the file.
 func (a *app) saveSnapshot(ctx context.Context, s *session, file string) (n int64, err error) {
-	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
-		printf(a.err, "warning: muster doesn't write the format %s, so the file is not compressed; use .gz or .zst\n", ext)
-	}
+	a.warnUncompressed(file)
 	conn, err := s.Dial(ctx)
 	if err != nil {
 		return 0, err
 	}
 	defer conn.Close()
-	part := file + ".part"
-	err = interruptible(ctx, func(ctx context.Context) (err error) {
-		if n, err = snapshot.DownloadAs(ctx, conn, part, file, a.saveProgress()); err != nil {
-			return client.ReadError(err)
-		}
-		// The file gets its name only now, so that an incomplete one is never taken for a backup.
-		return os.Rename(part, file)
+	err = interruptible(ctx, func(ctx context.Context) error {
+		return writeWhole(file, func(part string) (err error) {
+			if n, err = snapshot.DownloadAs(ctx, conn, part, file, a.saveProgress()); err != nil {
+				return client.ReadError(err)
+			}
+			return nil
+		})
 	})
+	return n, err
+}
+
+// warnUncompressed prints a warning if the name of a snapshot stands for a format that muster doesn't write.
+func (a *app) warnUncompressed(file string) {
+	if ext := filepath.Ext(file); slices.Contains(unsupportedExtensions, strings.ToLower(ext)) {
+		printf(a.err, "warning: muster doesn't write the format %s, so the file is not compressed; use .gz or .zst\n", ext)
+	}
+}
+
+// writeWhole calls write with a temporary name beside file, and then renames the result. So an incomplete
+// file is never taken for a backup.
+func writeWhole(file string, write func(part string) error) error {
+	part := file + ".part"
+	err := write(part)
+	if err == nil {
+		err = os.Rename(part, file)
+	}
 	if err != nil {
 		_ = os.Remove(part)
-		return n, err
+		return err
 	}
-	return n, fsys.SyncDir(fsys.OS, filepath.Dir(file))
+	return fsys.SyncDir(fsys.OS, filepath.Dir(file))
 }
+
+var errSnapshotToTerminal = exit.Usagef("a snapshot can't be written to a terminal; give a file, or redirect the output")
 
 // streamSnapshot writes a snapshot to standard output, and returns its size.
 func (a *app) streamSnapshot(ctx context.Context, s *session, _ string) (int64, error) {
 	if isTerminal(unchecked(a.out)) {
-		return 0, exit.Usagef("a snapshot can't be written to a terminal; give a file, or redirect the output")
+		return 0, errSnapshotToTerminal
 	}
 	conn, err := s.Dial(ctx)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/admin"
@@ -123,6 +124,32 @@ func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (
 func (c *Client) only(endpoint string) *admin.Client {
 	send := func(req *http.Request) (*http.Response, error) { return c.send(endpoint, req) }
 	return &admin.Client{Addr: endpoint, User: c.User, Password: c.Password, Do: send}
+}
+
+// Reader returns a client for a long series of GET requests. It stays with one member, and chooses again
+// among all endpoints when that member fails. Unlike c, it is safe for concurrent use.
+func (c *Client) Reader() *admin.Client {
+	var last atomic.Pointer[string]
+	base := *c
+	send := func(req *http.Request) (*http.Response, error) {
+		if endpoint := last.Load(); endpoint != nil {
+			resp, err := base.send(*endpoint, req)
+			if err != nil || resp.StatusCode >= http.StatusInternalServerError {
+				last.Store(nil)
+			}
+			if err == nil || req.Context().Err() != nil {
+				return resp, err
+			}
+		}
+		all := base
+		all.Endpoints = slices.Clone(base.given)
+		resp, err := all.do(req)
+		if err == nil {
+			last.Store(&all.Addr)
+		}
+		return resp, err
+	}
+	return &admin.Client{Addr: c.Addr, User: c.User, Password: c.Password, Do: send}
 }
 
 // errSilent means that an endpoint has neither responded nor refused the connection.

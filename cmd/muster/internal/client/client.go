@@ -130,6 +130,9 @@ func (c *Client) Timeout(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
+// RequestTimeout returns the value of --timeout.
+func (c *Client) RequestTimeout() time.Duration { return c.timeout }
+
 // do sends a request to the best endpoint. It turns to the others as long as the request has changed nothing.
 func (c *Client) do(req *http.Request) (*http.Response, error) {
 	for left := slices.Clone(c.Endpoints); ; {

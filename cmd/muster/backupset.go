@@ -1,0 +1,302 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/service/backups"
+	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/textfile"
+)
+
+// backupSetTimeout is the default of --timeout for `muster backup set`, in which the members try the target.
+const backupSetTimeout = time.Minute
+
+func (a *app) backupSetCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "set --to DIR|s3://BUCKET/PREFIX",
+		Short: "Switch backups on, or change their settings",
+		Long: `Switch backups on, or change their settings. A flag that is not given keeps its current
+value, also after ` + "`muster backup off`" + `. The command fails if no member can write to the target.
+
+A directory and --s3-ca-file are paths on the members. Each member takes the credentials for
+S3 from its own environment or files, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.`,
+		Args: noArgs,
+	}
+	f := newSettingsFlags(cmd.Flags())
+	a.longBackupCommand(cmd, func(ctx context.Context, s *session, _ []string) error {
+		if err := f.parse(); err != nil {
+			return exit.Usagef("%w", err)
+		}
+		st, err := s.backupStatus(ctx)
+		if err != nil {
+			return err
+		}
+		settings := f.over(st.Settings)
+		if settings.Location == "" {
+			return exit.Usagef("--to is missing: give a directory, or s3://BUCKET/PREFIX")
+		}
+		if err := settings.Check(); err != nil {
+			return exit.Usagef("%w", err)
+		}
+		timeout := s.RequestTimeout()
+		if !cmd.Flags().Changed("timeout") {
+			timeout = max(timeout, backupSetTimeout)
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		changed, err := s.backups().Set(ctx, settings)
+		if err != nil {
+			return err
+		}
+		for _, warning := range changed.Warnings {
+			printf(a.err, "warning: %s\n", warning)
+		}
+		return s.print(struct {
+			backups.Changed
+			Settings backups.Settings `json:"settings"`
+		}{changed, settings}, func(w io.Writer) {
+			printf(w, "%s\n\n", changed.Done)
+			printBackupSettings(w, settings, changed.Series)
+		})
+	})
+	return cmd
+}
+
+// settingsFlags are the flags of `muster backup set`.
+type settingsFlags struct {
+	flags      *pflag.FlagSet
+	given      backups.Settings
+	maxPending string
+	encryptTo  []string
+}
+
+func newSettingsFlags(flags *pflag.FlagSet) *settingsFlags {
+	f := &settingsFlags{flags: flags}
+	flags.StringVar(&f.given.Location, "to", "", "target: a directory on the members, or s3://BUCKET/PREFIX")
+	flags.StringVar(&f.given.Every, "every", "", "time between two full backups (at first "+backups.DefaultEvery+")")
+	flags.StringVar(&f.given.Keep, "keep", "",
+		"how long every moment is kept, followed by how long daily and weekly backups are kept (at first "+backups.DefaultKeep+")")
+	flags.StringVar(&f.given.MaxLoss, "max-loss", "",
+		"time within which a change is on the target, or off for full backups only (at first "+backups.DefaultMaxLoss+")")
+	flags.StringVar(&f.maxPending, "max-pending", "",
+		"size of the compacted changes that may wait for the target; beyond it, the backups get a gap (at first 1GiB)")
+	flags.StringSliceVar(&f.encryptTo, "encrypt-to", nil,
+		"public key of age (age1...), or a file of such keys; may be repeated; none ends encryption")
+	addS3Flags(flags, &f.given.Config)
+	return f
+}
+
+// addS3Flags registers the flags that say how to reach a bucket.
+func addS3Flags(flags *pflag.FlagSet, c *target.Config) {
+	flags.StringVar(&c.Endpoint, "s3-endpoint", "", "URL of the S3 server (default: AWS_ENDPOINT_URL, or AWS)")
+	flags.StringVar(&c.Region, "s3-region", "", "region of the bucket (default: AWS_REGION, or what the server says)")
+	flags.BoolVar(&c.PathStyle, "s3-path-style", false, "put the bucket in the path of requests, not in the host name")
+	flags.StringVar(&c.CAFile, "s3-ca-file", "", "file with the certificates of the S3 server's authority")
+}
+
+// parse completes f.given. It refuses empty values, which are often variables of the shell that are not set.
+func (f *settingsFlags) parse() (err error) {
+	for _, name := range []string{"to", "every", "keep", "max-loss", "max-pending"} {
+		if flag := f.flags.Lookup(name); flag.Changed && flag.Value.String() == "" {
+			return fmt.Errorf("--%s is empty", name)
+		}
+	}
+	if c := &f.given.Config; c.Location != "" && c.IsDirectory() {
+		if err := (target.Config{Location: c.Location}).Check(); err != nil {
+			return err
+		}
+		if c.Location, err = filepath.Abs(c.Directory()); err != nil {
+			return err
+		}
+	}
+	if f.given.CAFile != "" {
+		if f.given.CAFile, err = filepath.Abs(f.given.CAFile); err != nil {
+			return err
+		}
+	}
+	if f.maxPending != "" {
+		if f.given.MaxPending, err = parseSize(f.maxPending); err != nil {
+			return fmt.Errorf("--max-pending %q: %w", f.maxPending, err)
+		}
+	}
+	if f.flags.Changed("encrypt-to") {
+		if f.given.Recipients, err = readRecipients(f.encryptTo); err != nil {
+			return fmt.Errorf("--encrypt-to: %w", err)
+		}
+	}
+	return nil
+}
+
+// over returns the current settings with the given flags applied, and with defaults.
+func (f *settingsFlags) over(s backups.Settings) backups.Settings {
+	given := f.given
+	if s.Location = cmp.Or(given.Location, s.Location); s.IsDirectory() {
+		s.Config = target.Config{Location: s.Location}
+	}
+	s.Every = cmp.Or(given.Every, s.Every, backups.DefaultEvery)
+	s.Keep = cmp.Or(given.Keep, s.Keep, backups.DefaultKeep)
+	s.MaxLoss = cmp.Or(given.MaxLoss, s.MaxLoss, backups.DefaultMaxLoss)
+	s.MaxPending = cmp.Or(given.MaxPending, s.MaxPending, backups.DefaultMaxPending)
+	f.flags.Visit(func(flag *pflag.Flag) {
+		switch flag.Name {
+		case "s3-endpoint":
+			s.Endpoint = given.Endpoint
+		case "s3-region":
+			s.Region = given.Region
+		case "s3-path-style":
+			s.PathStyle = given.PathStyle
+		case "s3-ca-file":
+			s.CAFile = given.CAFile
+		case "encrypt-to":
+			s.Recipients = given.Recipients
+		}
+	})
+	return s
+}
+
+// sizeUnits maps the units of a size, in lower case, to bytes.
+var sizeUnits = map[string]float64{
+	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12,
+	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40, "ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
+}
+
+// parseSize parses a positive number of bytes, which may have a unit.
+func parseSize(text string) (int64, error) {
+	unit := strings.TrimLeft(text, "0123456789.")
+	n, err := strconv.ParseFloat(strings.TrimSuffix(text, unit), 64)
+	if n *= sizeUnits[strings.ToLower(strings.TrimSpace(unit))]; err != nil || n < 1 || n >= math.MaxInt64 {
+		return 0, errors.New("want a size such as 512MiB or 1GiB")
+	}
+	return int64(n), nil
+}
+
+// isPrivateKey reports whether text contains a private key of age, which must not appear in a message.
+func isPrivateKey(text string) bool {
+	return strings.Contains(strings.ToUpper(text), "AGE-SECRET-KEY-")
+}
+
+// readRecipients returns the public keys for the values of --encrypt-to. Only "none" gives an empty list.
+func readRecipients(values []string) (keys []string, _ error) {
+	if slices.Equal(values, []string{"none"}) {
+		return nil, nil
+	}
+	if len(values) == 0 || slices.Contains(values, "") || slices.Contains(values, "none") {
+		return nil, errors.New("want public keys, or only the word none")
+	}
+	for _, value := range values {
+		if _, err := os.Stat(value); err != nil && (strings.HasPrefix(value, "age1") || isPrivateKey(value)) {
+			keys = append(keys, value)
+			continue
+		}
+		text, err := textfile.ReadSettings(value)
+		if err != nil {
+			return nil, fmt.Errorf("want a public key (age1...) or a file of such keys: %w", err)
+		}
+		before := len(keys)
+		for line := range strings.Lines(text) {
+			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+				keys = append(keys, line)
+			}
+		}
+		if len(keys) == before {
+			return nil, fmt.Errorf("%s has no key", value)
+		}
+	}
+	return keys, archive.CheckRecipients(keys)
+}
+
+func printBackupSettings(w io.Writer, s backups.Settings, series string) {
+	printField(w, "target", "%s", strings.Join(append([]string{s.Location}, s3Arguments(s.Config)...), " "))
+	if series != "" {
+		printField(w, "series", "%s", series)
+	}
+	printField(w, "every", "%s", s.Every)
+	if keep, err := archive.ParseKeep(s.Keep); err == nil {
+		printField(w, "keep", "%s: %v", s.Keep, keep)
+	} else { // a later release may know more policies
+		printField(w, "keep", "%s", s.Keep)
+	}
+	if s.MaxLoss == "off" {
+		printField(w, "max loss", "off: only the moments of full backups can be restored")
+	} else {
+		printField(w, "max loss", "%s", s.MaxLoss)
+		printField(w, "max pending", "%s", event.Bytes(s.MaxPending))
+	}
+	printField(w, "encrypt to", "%s", cmp.Or(strings.Join(s.Recipients, ", "), "none"))
+}
+
+// s3Arguments returns the flags for the S3 options of c, quoted for a shell.
+func s3Arguments(c target.Config) (args []string) {
+	for _, flag := range [][2]string{{"--s3-endpoint", c.Endpoint}, {"--s3-region", c.Region}, {"--s3-ca-file", c.CAFile}} {
+		if flag[1] != "" {
+			args = append(args, flag[0], shellWord(flag[1]))
+		}
+	}
+	if c.PathStyle {
+		args = append(args, "--s3-path-style")
+	}
+	return args
+}
+
+func (a *app) backupKeygenCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "keygen FILE",
+		Short: "Write a new private key for encrypted backups, and print its public key",
+		Long: `Write a new private key of age to FILE, which must not exist, and print its public key for
+` + "`muster backup set --encrypt-to`" + `. The members don't need the private key. Keep copies of it
+away from them: without it, nobody can restore the backups.`,
+		Args: wantArgs(1, 1),
+	}
+	out := a.newOutput(cmd.Flags())
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
+		file := args[0]
+		if file == "" || file == "-" {
+			return exit.Usagef("give the name of a file for the private key")
+		}
+		private, public, err := archive.NewKey()
+		if err != nil {
+			return err
+		}
+		if err := writePrivateKey(file, private); errors.Is(err, fs.ErrExist) {
+			return exit.Usagef("%s exists already; a key is never replaced, because backups may need it", file)
+		} else if err != nil {
+			return err
+		}
+		printf(a.err, "The private key is in %s. Keep copies of it: without it, nobody can restore the backups.\n", file)
+		return out.print(map[string]string{"file": file, "public_key": public}, func(w io.Writer) { fmt.Fprintln(w, public) })
+	}
+	return cmd
+}
+
+// writePrivateKey creates a file that only its owner can read. The file is durable on return.
+func writePrivateKey(path string, content []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err = cmp.Or(err, f.Sync(), f.Close()); err != nil {
+		_ = os.Remove(path)
+		return err
+	}
+	return fsys.SyncDir(fsys.OS, filepath.Dir(path))
+}

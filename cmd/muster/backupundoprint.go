@@ -1,0 +1,178 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/musterhq/muster/cmd/muster/internal/undo"
+	"github.com/musterhq/muster/event"
+)
+
+const (
+	// shownKeys is the number of keys of each kind that are listed without --show-all.
+	shownKeys = 10
+	// shownKeyBytes is the length at which a key is cut off, except in JSON.
+	shownKeyBytes = 256
+)
+
+// undoReport is the JSON output of `muster backup undo`, without the list "keys".
+type undoReport struct {
+	restorePoint
+	Compared     int64        `json:"compared_revision"`
+	Plan         undo.Counts  `json:"plan"`
+	Applied      bool         `json:"applied"` // false: the plan was only shown
+	Written      int64        `json:"written"`
+	Before       int64        `json:"revision_before,omitempty"` // to go back to, in order to undo the undo
+	OmittedCount int64        `json:"omitted_count"`
+	Omitted      []omittedKey `json:"omitted,omitempty"`
+}
+
+// jsonKey is a key as in [keyValue].
+type jsonKey struct {
+	Key      string `json:"key"`
+	KeyBytes []byte `json:"key_base64,omitempty"`
+}
+
+func newJSONKey(key []byte) jsonKey {
+	if utf8.Valid(key) {
+		return jsonKey{Key: string(key)}
+	}
+	return jsonKey{KeyBytes: key}
+}
+
+// omittedKey is a key that was to be written, and was not.
+type omittedKey struct {
+	jsonKey
+	Reason undo.Reason `json:"reason"`
+}
+
+// plannedKey is an element of the list "keys".
+type plannedKey struct {
+	Action undo.Action `json:"action"`
+	jsonKey
+	ModRevision int64 `json:"mod_revision"` // when it was compared; 0: it did not exist
+	Bytes       int   `json:"bytes"`        // of the earlier value
+	Lease       int64 `json:"lease,omitempty"`
+}
+
+// eachShownStep calls show for the steps that are listed, and returns the number of the others.
+func (u *undoRun) eachShownStep(show func(*undo.Step)) (hidden int64, err error) {
+	seen := map[undo.Action]int{}
+	err = u.plan.Steps(func(s *undo.Step) error {
+		if seen[s.Action]++; u.showAll || seen[s.Action] <= shownKeys {
+			show(s)
+		} else {
+			hidden++
+		}
+		return nil
+	})
+	return hidden, err
+}
+
+// printPlan shows what would change. It prints no values, which may be large or secret.
+func (u *undoRun) printPlan(out io.Writer) error {
+	w, plan, n := bufio.NewWriter(out), u.plan, u.plan.Counts
+	u.report.print(w)
+	if plan.LastRevision == plan.Revision {
+		printField(w, "compared", "with the cluster at revision %d", plan.Revision)
+	} else {
+		printField(w, "compared", "with the cluster at revisions %d to %d, because it compacted meanwhile", plan.Revision, plan.LastRevision)
+	}
+	printField(w, "keys", "%d to create, %d to change, %d to delete, %d unchanged", n.Create, n.Change, n.Delete, n.Unchanged)
+	if n.KeepNew > 0 {
+		printField(w, "kept", "%s created since", event.Count(int(n.KeepNew), "key"))
+	}
+	if n.Skip > 0 {
+		printField(w, "skipped", "%s whose lease has ended; --without-lease restores such keys", event.Count(int(n.Skip), "key"))
+	}
+	if n.Writes()+n.Skip > 0 {
+		fmt.Fprintln(w)
+	}
+	hidden, err := u.eachShownStep(func(s *undo.Step) { fmt.Fprintf(w, "  %-6s  %s  (%s)\n", s.Action, shortKey(s.Key), describeStep(s)) })
+	if err != nil {
+		return err
+	}
+	if hidden > 0 {
+		fmt.Fprintf(w, "  and %d more; --show-all lists them\n", hidden)
+	}
+	return w.Flush()
+}
+
+// shortKey returns a key as the text of a cell, cut off if it is long.
+func shortKey(key []byte) string {
+	if len(key) > shownKeyBytes {
+		return cell(key[:shownKeyBytes]) + "..."
+	}
+	return cell(key)
+}
+
+func describeStep(s *undo.Step) string {
+	now := fmt.Sprintf("now %s, written at revision %d", event.Bytes(int64(s.CurrentSize)), s.ModRevision)
+	text := event.Bytes(int64(len(s.Value)))
+	switch {
+	case s.Action == undo.Delete:
+		return now
+	case s.Action == undo.Skip:
+		return fmt.Sprintf("lease %016x has ended", s.Lease)
+	case s.LosesLease:
+		text += " without its lease"
+	case s.Lease != 0:
+		text += fmt.Sprintf(" with lease %016x", s.Lease)
+	}
+	if s.Action == undo.Change {
+		return text + "; " + now
+	}
+	return text
+}
+
+// printResult prints what was written, or in JSON the plan and what was written.
+func (u *undoRun) printResult() error {
+	w, r := bufio.NewWriter(u.session), &u.report
+	r.Compared, r.Plan = u.plan.Revision, u.plan.Counts
+	switch {
+	case u.session.json():
+		if err := u.writeJSON(w); err != nil {
+			return err
+		}
+	case r.Plan.Writes() == 0:
+		fmt.Fprintln(w, "\nThere is nothing to change.")
+	case u.dryRun:
+		fmt.Fprintln(w, "\nNothing was changed, because of --dry-run.")
+	case r.Before > 0:
+		fmt.Fprintf(w, "\nWrote %d of %s.\n", r.Written, event.Count(int(r.Plan.Writes()), "key"))
+		for _, k := range r.Omitted {
+			fmt.Fprintf(w, "  not written: %s  (%s)\n", shortKey(append([]byte(k.Key), k.KeyBytes...)), k.Reason)
+		}
+		if more := r.OmittedCount - int64(len(r.Omitted)); more > 0 {
+			fmt.Fprintf(w, "  and %d more\n", more)
+		}
+		keys := "--all"
+		if !u.all {
+			keys = "--prefix " + shellWord(u.prefix)
+		}
+		printf(w, "To undo this undo: muster backup undo %s --at-revision %d\n",
+			strings.Join(append([]string{keys}, u.source.arguments()...), " "), r.Before)
+	}
+	return w.Flush()
+}
+
+// writeJSON writes the report, and then the keys one at a time, because there may be millions.
+func (u *undoRun) writeJSON(w io.Writer) error {
+	head, err := json.MarshalIndent(u.report, "", "  ")
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(w, "%s,\n  \"keys\": [", bytes.TrimSuffix(head, []byte("\n}")))
+	separator := ""
+	hidden, err := u.eachShownStep(func(s *undo.Step) {
+		fmt.Fprintf(w, "%s\n    %s", separator, compactJSON(plannedKey{s.Action, newJSONKey(s.Key), s.ModRevision, len(s.Value), s.Lease}))
+		separator = ","
+	})
+	fmt.Fprintf(w, "\n  ],\n  \"more\": %t\n}\n", hidden > 0)
+	return err
+}

@@ -1,0 +1,116 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cmd/muster/internal/etcddata"
+	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/snapshot"
+)
+
+// isTarget reports whether the argument FILE of a restore can only be meant as a target of backups.
+func isTarget(file string) bool {
+	info, err := os.Stat(file)
+	return strings.HasPrefix(file, "s3://") || file != "-" && err == nil && info.IsDir() && !etcddata.IsDirectory(file)
+}
+
+// restoredBackup is the result of `muster restore --from`.
+type restoredBackup struct {
+	muster.Restoration
+	restorePoint
+	BumpRevision  int64  `json:"bump_revision"`
+	MarkCompacted bool   `json:"mark_compacted"`
+	Command       string `json:"command"` // restores the same state on another machine
+}
+
+// restoreBackup runs `muster restore --from`. given holds the values of the flags that a snapshot has too.
+func (a *app) restoreBackup(cmd *cobra.Command, out *output, source *backupSource, dir string, given snapshot.RestoreOptions) error {
+	if other := source.changed("skip-hash-check", "entry", "wal-dir"); len(other) > 0 {
+		return exit.Usagef("--%s applies to a snapshot, not to --from", other[0])
+	}
+	if err := source.parse(); err != nil {
+		return err
+	}
+	defer source.close()
+	r := restoredBackup{BumpRevision: given.BumpRevision, MarkCompacted: given.MarkCompacted}
+	err := interruptible(cmd.Context(), func(ctx context.Context) error {
+		if err := source.open(ctx, nil); err != nil {
+			return err
+		}
+		if len(source.changed("bump-revision", "revision-bump")) == 0 {
+			r.BumpRevision = source.series.Bump()
+		}
+		if !cmd.Flags().Changed("mark-compacted") {
+			r.MarkCompacted = r.BumpRevision > 0
+		}
+		return source.read(ctx, func(read archive.ReadOptions) (err error) {
+			opt := archive.RestoreOptions{ReadOptions: read, Node: given.Node, BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted}
+			var x archive.Extracted
+			r.Restoration, x, err = archive.Restore(ctx, source.target, source.series, source.moment, dir, opt)
+			r.restorePoint = source.restorePoint(x)
+			return err
+		})
+	})
+	if err == nil {
+		err = etcddata.Supersede(dir)
+	}
+	if err != nil {
+		return err
+	}
+	r.Command = r.commandForOthers(source)
+	return out.print(r, func(w io.Writer) { r.print(w, given.Node.Seeds) })
+}
+
+// commandForOthers returns a command that restores the same state, whatever the time, zone and working
+// directory are, and also if the series has grown.
+func (r *restoredBackup) commandForOthers(b *backupSource) string {
+	args := append([]string{"muster restore"}, b.arguments()...)
+	switch {
+	case !r.At.IsZero():
+		args = append(args, "--at", r.At.Format(time.RFC3339Nano))
+	case b.moment.Revision > 0 && b.moment.Revision < b.newest().Revision:
+		args = append(args, fmt.Sprint("--at-revision ", r.Revision))
+	default: // leases and users may still change at the newest revision
+		args = append(args, fmt.Sprint("--at-position ", r.Position.Seq))
+	}
+	args = append(args, fmt.Sprint("--bump-revision ", r.BumpRevision))
+	if r.MarkCompacted != (r.BumpRevision > 0) {
+		args = append(args, fmt.Sprint("--mark-compacted=", r.MarkCompacted))
+	}
+	for _, name := range b.changed("cluster", "initial-cluster", "initial-cluster-token", "data-dir") {
+		args = append(args, "--"+name, shellWord(b.flags.Lookup(name).Value.String()))
+	}
+	if b.flags.Changed("name") {
+		args = append(args, "--name NAME")
+	}
+	return strings.Join(args, " ")
+}
+
+func (r *restoredBackup) print(w io.Writer, seeds string) {
+	r.restorePoint.print(w)
+	switch next := r.Revision + r.BumpRevision; {
+	case r.BumpRevision > 0 && r.MarkCompacted:
+		printField(w, "continues", "from revision %d without history, so that clients read everything again", next)
+	case r.MarkCompacted:
+		printField(w, "continues", "from revision %d without history; clients that saw later revisions may not notice", next)
+	default:
+		printField(w, "continues", "from revision %d with history; clients that saw later revisions may not notice", next)
+	}
+	printf(w, `
+Restored into %s: member %s (%s) of the new cluster %q.
+
+Leave the data directories of the other machines empty, or run this command on them:
+  %s
+`, r.Dir, r.Name, r.ID, r.Cluster, r.Command)
+	printHowToStart(w, r.Restoration, seeds, "A backup")
+	fmt.Fprintln(w, "The new cluster has no backup settings: run `muster backup set`, unless its configuration has them.")
+}
