@@ -32,7 +32,7 @@ func BenchmarkTokenAgainstFiles(b *testing.B) {
 		"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
 	token, dir := library.NewToken(0), b.TempDir()
 	withToken := startForBenchmark(b, "--token", token)
-	issue := exec.Command(testproc.Muster(b), "cert", "client", "alice", "--dir", dir, "--endpoint", withToken[0], longTimeout)
+	issue := exec.Command(testproc.Muster(b), "cert", "client", "alice", "--dir", dir, "--endpoint", "https://"+withToken[0], longTimeout)
 	issue.Env = []string{"MUSTER_TOKEN=" + token}
 	if out, err := issue.CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)
@@ -44,8 +44,8 @@ func BenchmarkTokenAgainstFiles(b *testing.B) {
 		b.Run("clients="+strconv.Itoa(clients), func(b *testing.B) {
 			var byFiles, byToken float64
 			for b.Loop() {
-				byFiles += putForASecond(b, files, clients)
-				byToken += putForASecond(b, tokens, clients)
+				byFiles += putForASecond(b, files, clients, sameValue)
+				byToken += putForASecond(b, tokens, clients, sameValue)
 			}
 			b.ReportMetric(byFiles/float64(b.N), "files-puts/s")
 			b.ReportMetric(byToken/float64(b.N), "token-puts/s")
@@ -62,7 +62,7 @@ func startForBenchmark(b *testing.B, flags ...string) (endpoints []string) {
 			b.Fatal(err)
 		}
 		b.Cleanup(m.Kill)
-		endpoints = append(endpoints, "https://"+m.Client)
+		endpoints = append(endpoints, m.Client)
 	}
 	return endpoints
 }
@@ -83,21 +83,25 @@ func dialWithCertificate(b *testing.B, endpoints []string, cert, key, authority 
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { c.Close() })
-	putForASecond(b, c, 10)
+	putForASecond(b, c, 10, sameValue)
 	return c
 }
 
+var value256 = strings.Repeat("v", 256)
+
+func sameValue() string { return value256 }
+
 // putForASecond returns the rate of puts that the given number of clients reach.
-func putForASecond(b *testing.B, c *clientv3.Client, clients int) float64 {
+func putForASecond(b *testing.B, c *clientv3.Client, clients int, value func() string) float64 {
 	ctx, cancel := context.WithTimeout(b.Context(), patience)
 	defer cancel()
 	var puts atomic.Int64
 	var writers sync.WaitGroup
-	start, value := time.Now(), strings.Repeat("v", 256)
+	start := time.Now()
 	for range clients {
 		writers.Go(func() {
 			for time.Since(start) < time.Second {
-				if _, err := c.Put(ctx, strconv.FormatInt(puts.Add(1), 10), value); err != nil {
+				if _, err := c.Put(ctx, strconv.FormatInt(puts.Add(1), 10), value()); err != nil {
 					b.Error(err)
 					return
 				}
