@@ -25,7 +25,7 @@ import (
 func BenchmarkShippingAgainstNone(b *testing.B) {
 	for _, load := range []struct{ clients, valueBytes int }{{1, 256}, {100, 256}, {100, 4 << 10}, {16, 100 << 10}} {
 		b.Run(fmt.Sprintf("clients=%d/bytes=%d", load.clients, load.valueBytes), func(b *testing.B) {
-			values := randomText(load.valueBytes)
+			values := valuesOfSize(load.valueBytes)
 			plain := dialForBenchmark(b, startForBenchmark(b)...)
 			shipping := dialForBenchmark(b, startForBenchmark(b, "--backup-to", b.TempDir(), "--backup-max-loss", "200ms")...)
 			runMuster(b, nil, "backup", "now", "--endpoint", shipping.Endpoints()[0])
@@ -57,7 +57,7 @@ func BenchmarkBackupBySize(b *testing.B) {
 			b.Cleanup(m.Kill)
 			c := dialForBenchmark(b, m.Client)
 			runMuster(b, nil, "backup", "set", "--to", to, "--max-loss", "off", "--endpoint", m.Client)
-			fill(b, c, megabytes)
+			fillMegabytes(b, c, megabytes)
 			for b.Loop() {
 				before, began := anonymousMiB(m.PID()), time.Now()
 				peak := watchMemory(m.PID())
@@ -73,8 +73,8 @@ func BenchmarkBackupBySize(b *testing.B) {
 	}
 }
 
-// randomText returns a function that returns values of n bytes. They compress about as well as base64.
-func randomText(n int) func() string {
+// valuesOfSize returns a function that returns values of n bytes. They compress about as well as base64.
+func valuesOfSize(n int) func() string {
 	text, random := make([]byte, 32<<20), rand.New(rand.NewPCG(1, 2))
 	for i := range text {
 		text[i] = '0' + byte(random.IntN(64))
@@ -83,10 +83,10 @@ func randomText(n int) func() string {
 	return func() string { return all[rand.IntN(len(all)-n):][:n] }
 }
 
-// fill writes keys with values of 1000 bytes.
-func fill(b *testing.B, c *clientv3.Client, megabytes int) {
+// fillMegabytes writes keys with values of 1000 bytes.
+func fillMegabytes(b *testing.B, c *clientv3.Client, megabytes int) {
 	const writers, perTxn = 4, 100
-	value := randomText(1000)
+	value := valuesOfSize(1000)
 	var group sync.WaitGroup
 	for w := range writers {
 		group.Go(func() {
@@ -111,7 +111,7 @@ func dialForBenchmark(b *testing.B, endpoints ...string) *clientv3.Client {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { c.Close() })
-	putForASecond(b, c, 10, randomText(256))
+	putForASecond(b, c, 10, valuesOfSize(256))
 	return c
 }
 
