@@ -2,6 +2,7 @@ package archive
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -90,12 +91,15 @@ func (s search) prefers(a, b *link) bool {
 // follow returns the best chain to each position that can be reached, sorted by Seq. It visits the files
 // in the order of their ends, so all chains that a file could extend are known when it is visited.
 func (c *chains) follow(s search) []*link {
-	var links []*link
+	var links, open []*link // all chains, and those that may be extended
 	byEnd := map[journal.Position]*link{}
 	add := func(l *link) {
 		switch known := byEnd[l.file.To]; {
 		case known == nil:
 			byEnd[l.file.To], links = l, append(links, l)
+			if !s.stops(c.end(l)) {
+				open = append(open, l)
+			}
 		case s.prefers(l, known):
 			*known = *l // no chain extends it yet
 		}
@@ -117,26 +121,33 @@ func (c *chains) follow(s search) []*link {
 		if previous != nil && s.stops(c.end(previous)) {
 			previous = nil
 		}
-		if inside := c.endingInside(f, links, s); inside != nil && s.prefers(inside, previous) {
+		if inside := c.endingInside(f, open); inside != nil && s.prefers(inside, previous) {
 			previous = inside
 		}
 		if previous != nil {
 			add(&link{file: f, previous: previous, full: previous.full})
 		}
 	}
-	addFulls(^uint64(0))
+	addFulls(math.MaxUint64)
 	return links
 }
 
-// endingInside returns the last of the chains that f may continue from one of its entries, or nil.
-func (c *chains) endingInside(f *File, links []*link, s search) *link {
-	for _, l := range slices.Backward(links) {
+// endingInside returns a chain that f may continue from one of its entries, or nil. It takes the last
+// such chain, which has the newest full backup, without those of its files that f makes unnecessary.
+func (c *chains) endingInside(f *File, links []*link) *link {
+	inside := func(l *link) bool {
 		at := l.file.To
-		if at.Seq <= f.From.Seq {
+		contained, known := c.contains[junction{f, at}]
+		return f.From.Seq < at.Seq && at.Seq < f.To.Seq && (contained || !known)
+	}
+	for _, l := range slices.Backward(links) {
+		if l.file.To.Seq <= f.From.Seq {
 			break
 		}
-		contained, known := c.contains[junction{f, at}]
-		if at.Seq < f.To.Seq && (contained || !known) && !s.stops(c.end(l)) {
+		if inside(l) {
+			for l.previous != nil && inside(l.previous) {
+				l = l.previous
+			}
 			return l
 		}
 	}

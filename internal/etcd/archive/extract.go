@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"slices"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/journal"
@@ -92,17 +92,46 @@ func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt Rea
 // choose sets x.plan. Each round that fails rules out a file or a junction, so the loop ends.
 func (x *extraction) choose(ctx context.Context) error {
 	for {
-		if x.plan = x.chains.plan(x.at); x.plan == nil {
-			errs := []error{x.chains.explain(x.at)}
-			for _, e := range x.skipped {
-				errs = append(errs, e)
+		x.plan = x.chains.plan(x.at)
+		if x.plan == nil && !x.at.Time.IsZero() {
+			if err := x.planBeyondNames(ctx); err != nil {
+				return err
 			}
-			return errors.Join(errs...)
+		}
+		if x.plan == nil {
+			err := x.chains.explain(x.at)
+			for _, e := range slices.Backward(x.skipped) {
+				err = fmt.Errorf("%w; %w", e, err)
+			}
+			return err
 		}
 		if ok, err := x.probe(ctx); ok || err != nil && !x.skip(err) {
 			return err
 		}
 	}
+}
+
+// planBeyondNames sets x.plan for a time that the names of the files don't cover, if there is a way.
+func (x *extraction) planBeyondNames(ctx context.Context) error {
+	if x.plan = x.chains.planFullAtSecond(x.at); x.plan != nil {
+		return nil
+	}
+	f := x.chains.lastFileBefore(x.at)
+	if f == nil {
+		return nil
+	}
+	// A file can have entries that are later than its Time, above all the last one of a cluster that has
+	// lost its quorum. An entry after the moment proves that none before it is missing.
+	passed := false
+	err := x.scan(ctx, f, func(p Point) { passed = passed || p.Time.After(x.at.Time) })
+	switch {
+	case err == nil && passed:
+		x.chains.until[f.To] = x.at.Time
+		x.plan = x.chains.plan(x.at)
+	case err != nil && !x.skip(err) && !errors.Is(err, ErrNoKey):
+		return err
+	}
+	return nil
 }
 
 // skip reports whether err is about a damaged or missing file. If so, later plans do without the file.
@@ -123,8 +152,8 @@ func (x *extraction) probe(ctx context.Context) (bool, error) {
 	for i, j := range x.plan.changes {
 		switch {
 		case j.at != j.file.From && !x.chains.contains[j]:
-			found, err := x.contains(ctx, j)
-			if err != nil {
+			found := false
+			if err := x.scan(ctx, j.file, func(p Point) { found = found || p.Position == j.at }); err != nil {
 				return false, err
 			}
 			if x.chains.contains[j] = found; !found {
@@ -146,19 +175,18 @@ func (x *extraction) tryKeys(ctx context.Context, f *File) error {
 	})
 }
 
-// contains reports whether j.file has an entry with the position j.at.
-func (x *extraction) contains(ctx context.Context, j junction) (found bool, err error) {
-	entry := func(en *journal.Entry) error {
-		found = found || en.Position == j.at
-		return nil
-	}
-	err = readFile(ctx, x.target, j.file, func(r *reader) error {
+// scan visits the state after each entry of a file of changes.
+func (x *extraction) scan(ctx context.Context, f *File, visit func(Point)) error {
+	return readFile(ctx, x.target, f, func(r *reader) error {
+		entry := func(en *journal.Entry) error {
+			visit(r.header.pointAfter(en))
+			return nil
+		}
 		_, err := r.decode(x.opt.Keys, func(d *decoder) error {
-			return d.changes(*j.file, entry, func(etcdsnap.Change) error { return nil })
+			return d.changes(*f, entry, func(etcdsnap.Change) error { return nil })
 		})
 		return err
 	})
-	return found, err
 }
 
 // run carries out the plan in dir, and starts again with another if a file turns out to be unusable.
@@ -183,8 +211,8 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 		if err == nil {
 			return x.result(r), nil
 		}
-		if removeErr := removeContent(dir); removeErr != nil || !x.skip(err) {
-			return Extracted{}, errors.Join(err, removeErr)
+		if !x.skip(err) {
+			return Extracted{}, err
 		}
 		if err := x.choose(ctx); err != nil {
 			return Extracted{}, err
@@ -201,12 +229,4 @@ func (x *extraction) result(r *replay) Extracted {
 		out.Skipped, out.SkippedFiles = append(out.Skipped, e.Error()), append(out.SkippedFiles, e.name)
 	}
 	return out
-}
-
-func removeContent(dir string) error {
-	files, err := os.ReadDir(dir)
-	for _, f := range files {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
-	}
-	return err
 }

@@ -86,6 +86,11 @@ func (h header) checksum(ageHeader []byte) uint32 {
 // entryTime returns the time of an entry with this stamp, in Unix nanoseconds.
 func (h header) entryTime(stamp int64) int64 { return min(max(stamp, h.Since+1), h.Now) }
 
+// pointAfter returns the state after an entry of the file.
+func (h header) pointAfter(en *journal.Entry) Point {
+	return Point{Position: en.Position, Revision: en.Revision, Time: time.Unix(0, h.entryTime(en.Stamp)).UTC()}
+}
+
 // unixNano is like t.UnixNano, but returns 0 for the zero time.
 func unixNano(t time.Time) int64 {
 	if t.IsZero() {

@@ -49,6 +49,10 @@ func (c *chains) explain(at Moment) error {
 	case at.compare(before) <= 0 || next == len(windows) && before.Position == newest.Position && at == Moment{}:
 		return fail("the files around %s don't continue each other: two copies of the cluster have written them, "+
 			"or a clock was wrong; the full backup before it is %s", moment, show(windows[next-1].First))
+	case next < len(windows) && len(c.series.Changes) == 0:
+		after := windows[next].First
+		return fail("%s is between two full backups, and the changes between them (%s) are not on the target; "+
+			"the nearest restore points are %s and %s", moment, revisionsBetween(before, after), show(before), show(after))
 	case next < len(windows):
 		after := windows[next].First
 		return fail("%s is in a gap of the backups: the changes from %s to %s are missing (%s); "+

@@ -69,7 +69,7 @@ func (c *chains) plan(at Moment) *plan {
 		}
 	}
 	if best == nil {
-		return c.planFullAtSecond(at)
+		return nil
 	}
 	p := &plan{at: at, full: &c.series.Fulls[best.full]}
 	for l := best; l.previous != nil; l = l.previous {
@@ -86,6 +86,15 @@ func (c *chains) planFullAtSecond(at Moment) *plan {
 		if f := &c.series.Fulls[i]; !c.unusable[f.Name] && f.Time.Truncate(time.Second).Equal(at.Time) {
 			return &plan{at: Moment{Seq: f.To.Seq}, full: f}
 		}
+	}
+	return nil
+}
+
+// lastFileBefore returns the file of changes with which the chains towards a moment end, or nil.
+func (c *chains) lastFileBefore(at Moment) *File {
+	s, _ := c.searchFor(at)
+	if links := c.follow(s); len(links) > 0 && !links[len(links)-1].file.Full {
+		return links[len(links)-1].file
 	}
 	return nil
 }

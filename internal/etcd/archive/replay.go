@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/journal"
@@ -66,7 +65,7 @@ func (r *replay) applyChanges(src *reader) error {
 		if r.point.Position.Next(en.Stamp, en.Revision) != en.Position {
 			return damaged(src.file.Name, "entry %d does not follow the state before it", en.Seq)
 		}
-		next := Point{en.Position, en.Revision, time.Unix(0, src.header.entryTime(en.Stamp)).UTC()}
+		next := src.header.pointAfter(en)
 		if r.passed = r.plan.at.compare(next) < 0; r.passed {
 			return nil
 		}
