@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/musterhq/muster/internal/etcd/journal"
@@ -121,7 +122,7 @@ func (c *chains) follow(s search) []*link {
 		if previous != nil && s.stops(c.end(previous)) {
 			previous = nil
 		}
-		if inside := c.endingInside(f, open); inside != nil && s.prefers(inside, previous) {
+		if inside := c.endingInside(f, open, s); inside != nil && s.prefers(inside, previous) {
 			previous = inside
 		}
 		if previous != nil {
@@ -132,18 +133,20 @@ func (c *chains) follow(s search) []*link {
 	return links
 }
 
-// endingInside returns a chain that f may continue from one of its entries, or nil. It takes the last
-// such chain, which has the newest full backup, without those of its files that f makes unnecessary.
-func (c *chains) endingInside(f *File, links []*link) *link {
+// endingInside returns one of the chains that f may continue from one of its entries, or nil. That is the
+// first or the last, whichever has the better full backup, without the files that f makes unnecessary.
+func (c *chains) endingInside(f *File, links []*link, s search) *link {
 	inside := func(l *link) bool {
 		at := l.file.To
 		contained, known := c.contains[junction{f, at}]
 		return f.From.Seq < at.Seq && at.Seq < f.To.Seq && (contained || !known)
 	}
-	for _, l := range slices.Backward(links) {
-		if l.file.To.Seq <= f.From.Seq {
-			break
-		}
+	first := sort.Search(len(links), func(i int) bool { return links[i].file.To.Seq > f.From.Seq })
+	candidates := slices.Backward(links[first:])
+	if s.oldest {
+		candidates = slices.All(links[first:])
+	}
+	for _, l := range candidates {
 		if inside(l) {
 			for l.previous != nil && inside(l.previous) {
 				l = l.previous

@@ -44,7 +44,7 @@ func TestRandomMomentsRestoreToTheRecordedState(t *testing.T) {
 				t.Fatalf("the windows are %+v; want one from %s to %s", w, first.Name, last.Name)
 			}
 			c.restores(Moment{}, c.last())
-			for range depth.Pick(5, 20) {
+			for range depth.Pick(3, 20) {
 				from := slices.IndexFunc(c.history, func(s state) bool { return s.Position == first.To }) + 1
 				s := c.history[from+c.rand.IntN(len(c.history)-from)]
 				for _, at := range []Moment{

@@ -76,14 +76,14 @@ type Keys struct{ identities []age.Identity }
 func ReadKeys(paths ...string) (*Keys, error) {
 	keys := new(Keys)
 	for _, path := range paths {
-		if hasPrivateKey(path) && !strings.ContainsAny(path, `/\.`) {
-			return nil, errors.New("give the name of the file that has the private key, not the key itself")
-		}
 		text, err := textfile.ReadSettings(path)
-		if _, notKey := parseRecipients([]string{path}); err != nil && notKey == nil {
+		switch {
+		case err == nil:
+		case hasPrivateKey(path):
+			return nil, errors.New("give the name of the file that has the private key, not the key itself")
+		case CheckRecipients([]string{path}) == nil:
 			return nil, errors.New("a public key can't decrypt backups; give the file that has the private key")
-		}
-		if err != nil {
+		default:
 			return nil, fmt.Errorf("read the key: %w", err)
 		}
 		if err := keys.add(path, text); err != nil {

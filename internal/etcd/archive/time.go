@@ -77,6 +77,9 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 	if _, err := ParseDuration(text); err == nil {
 		return time.Time{}, fmt.Errorf("it is a duration; for a time in the past write '%s ago'", text)
 	}
+	if len(text) == 10 && unixTime.MatchString("@"+text) {
+		return time.Time{}, fmt.Errorf("for a Unix time write '@%s'", text)
+	}
 	var f timeFields
 	if err := f.read(text); err != nil {
 		return time.Time{}, err
@@ -124,6 +127,9 @@ func (f *timeFields) read(text string) error {
 		if err := f.readWord(word); err != nil {
 			return err
 		}
+	}
+	if !f.hasClock && f.zone.abbreviation != "" { // more likely a word such as "noon"
+		return errTimeForm
 	}
 	return nil
 }
