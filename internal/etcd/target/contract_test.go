@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/minio/minio-go/v7"
 	"go.uber.org/goleak"
 	"golang.org/x/sync/errgroup"
 
@@ -26,6 +26,7 @@ import (
 
 func TestMain(m *testing.M) {
 	ramdisk.Use()
+	minio.DefaultRetryUnit = time.Millisecond // the client waits even after its last attempt
 	goleak.VerifyTestMain(m)
 }
 
@@ -266,21 +267,21 @@ func s3Contract(t *testing.T, server *s3test.Server) {
 	}
 
 	t.Run("Clean removes the uploads below a folder", func(t *testing.T) {
-		for _, key := range []string{"clean/a/1", "clean/a/1", "clean/a/b/2 +", "clean/ab/3", "cleaner/a/4"} {
+		for _, key := range []string{"clean/a/1", "clean/a/1", "clean/a/b/2 é", "clean/ab/3", "cleaner/a/4"} {
 			server.BeginUpload(key)
 		}
 		check(t, at(t, "clean").Clean(t.Context(), "a", time.Hour))
 		if got := server.Uploads(); len(got) != 5 {
 			t.Errorf("young uploads were removed: %q remain", got)
 		}
-		check(t, at(t, "clean").Clean(t.Context(), "a", 0))
+		check(t, at(t, "clean").Clean(t.Context(), "a", time.Nanosecond))
 		if got := slices.Sorted(slices.Values(server.Uploads())); !slices.Equal(got, []string{"clean/ab/3", "cleaner/a/4"}) {
 			t.Errorf("%q remain", got)
 		}
 	})
 
 	t.Run("a listing has more than 1000 files", func(t *testing.T) {
-		if os.Getenv(s3test.WeedVariable) == "" {
+		if !strings.Contains(t.Name(), "SeaweedFS") {
 			t.Skip("the fake has small pages in all tests")
 		}
 		var want []string

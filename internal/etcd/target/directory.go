@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -168,7 +167,7 @@ func (d *directory) checkReserve() error {
 	u, err := d.fs.Usage(d.dataDir)
 	reserve := min(u.Total/10, 2<<30)
 	if err != nil || u.Total == 0 || u.Free >= reserve+syncBytes {
-		return nil //nolint:nilerr // the free space is unknown
+		return nil // the free space is unknown
 	}
 	return fmt.Errorf("%w: the directory is on the disk of the data directory, where %d MiB are free "+
 		"and backups leave %d MiB for the member", syscall.ENOSPC, u.Free>>20, reserve>>20)
@@ -238,33 +237,55 @@ func (d *directory) walk(ctx context.Context, folder string, visit func(name str
 		return d.wrap(err)
 	}
 	return d.wrap(d.disk.run(ctx, func(progress func() error) error {
+		var denied error
+		found := false
 		for pending := []string{start}; len(pending) > 0; pending = pending[1:] {
 			prefix := pending[0]
-			names, err := d.fs.List(d.path(prefix))
-			// The root may have folders of others, such as lost+found.
-			foreign := start == "" && prefix != "" && errors.Is(err, fs.ErrPermission)
-			if err != nil && !foreign && !isMissing(err) {
+			entries, err := d.readFolder(prefix, progress)
+			if start == "" && prefix != "" && errors.Is(err, fs.ErrPermission) {
+				// The root may have folders of other users.
+				if prefix != "lost+found/" {
+					denied = err
+				}
+			} else if err != nil {
 				return err
 			}
-			for _, name := range names {
-				name = prefix + name
-				info, err := os.Lstat(d.path(name))
-				switch {
-				case isMissing(err), start == "" && strings.Contains(name, "/") && errors.Is(err, fs.ErrPermission):
-					err = nil
-				case err != nil:
-				case info.IsDir():
-					pending = append(pending, name+"/")
-				case info.Mode().IsRegular():
-					err = visit(name, info)
-				}
-				if err := cmp.Or(err, progress()); err != nil {
-					return err
+			for _, info := range entries {
+				if info.IsDir() {
+					pending = append(pending, prefix+info.Name()+"/")
+				} else if info.Mode().IsRegular() {
+					found = true
+					if err := cmp.Or(visit(prefix+info.Name(), info), progress()); err != nil {
+						return err
+					}
 				}
 			}
 		}
+		if !found && denied != nil {
+			return denied // the backups are probably in that folder, and "none" would mislead
+		}
 		return d.checkRoot() // last, because files also seem to be missing if the root has vanished meanwhile
 	}))
+}
+
+// readFolder returns the entries of a folder, without those that vanish meanwhile. A missing folder is empty.
+func (d *directory) readFolder(prefix string, progress func() error) ([]fs.FileInfo, error) {
+	names, err := d.fs.List(d.path(prefix))
+	if err != nil && !isMissing(err) {
+		return nil, err
+	}
+	var entries []fs.FileInfo
+	for _, name := range names {
+		if info, err := os.Lstat(d.path(prefix + name)); err == nil {
+			entries = append(entries, info)
+		} else if !isMissing(err) {
+			return nil, err
+		}
+		if err := progress(); err != nil {
+			return nil, err
+		}
+	}
+	return entries, nil
 }
 
 func isMissing(err error) bool {

@@ -145,7 +145,7 @@ func (r *diskReader) Read(p []byte) (int, error) {
 	r.dog.restart()
 	defer r.dog.pause()
 	n, err := r.pipe.Read(p)
-	if err != nil && err != io.EOF { //nolint:errorlint // as io.Reader specifies
+	if err != nil && err != io.EOF {
 		err = fmt.Errorf("%s: %w", r.label, err)
 	}
 	return n, err

@@ -56,7 +56,7 @@ func findRole(transport *http.Transport, region string) (*role, error) {
 		endpoint := strings.TrimSuffix(env("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/")
 		r.origin, r.fetch = "the role of the instance", fetchMetadata(transport, endpoint)
 	default:
-		return nil, nil //nolint:nilnil // no role is no error
+		return nil, nil
 	}
 	return r, nil
 }

@@ -89,8 +89,8 @@ func (b *bucket) Delete(ctx context.Context, name string) error {
 	}))
 }
 
-// ignoreDeleted returns nil if the response to a DELETE means that the object or upload is gone. The
-// client accepts only the status 204.
+// ignoreDeleted returns nil if a response means that the object or upload is gone. For a DELETE, the
+// client accepts only the status 204, but some servers send 200.
 func ignoreDeleted(err error) error {
 	r := response(err)
 	if r.StatusCode == http.StatusOK || r.Code == minio.NoSuchKey || r.Code == minio.NoSuchUpload {
@@ -141,14 +141,44 @@ func (b *bucket) Clean(ctx context.Context, folder string, age time.Duration) er
 		return b.wrap(operation, "", err)
 	}
 	uploads, err := b.listUploads(ctx, b.prefix+below)
+	if err != nil {
+		return b.wrap(operation, "", err)
+	}
 	for _, u := range uploads {
-		// An upload of unknown age may still be running.
-		old := age <= 0 || !u.Initiated.IsZero() && time.Since(u.Initiated) >= age
-		if err == nil && old && strings.HasPrefix(u.Key, b.prefix+below) {
+		if !strings.HasPrefix(u.Key, b.prefix+below) {
+			continue
+		}
+		old, err := b.isOlder(ctx, u, age)
+		if old {
 			err = b.abort(ctx, u.Key, u.UploadID)
 		}
+		if err != nil {
+			return b.wrap(operation, "", err)
+		}
 	}
-	return b.wrap(operation, "", err)
+	return nil
+}
+
+// isOlder reports whether an upload is known to have begun at least age ago. SeaweedFS does not list
+// that time, so the time of the first part stands in for it.
+func (b *bucket) isOlder(ctx context.Context, u minio.ObjectMultipartInfo, age time.Duration) (bool, error) {
+	if age <= 0 {
+		return true, nil
+	}
+	began := u.Initiated
+	if began.IsZero() {
+		err := b.send(ctx, func(a *attempt) error {
+			page, err := a.client.ListObjectParts(a.ctx, b.name, u.Key, u.UploadID, 0, 1)
+			if len(page.ObjectParts) > 0 {
+				began = page.ObjectParts[0].LastModified
+			}
+			return ignoreDeleted(err)
+		})
+		if err != nil {
+			return false, err
+		}
+	}
+	return !began.IsZero() && time.Since(began) >= age, nil
 }
 
 // listUploads returns the incomplete multipart uploads whose keys have the prefix.

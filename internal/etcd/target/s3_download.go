@@ -75,7 +75,7 @@ func (d *download) Read(p []byte) (n int, err error) {
 		if d.offset += int64(n); n > 0 {
 			d.resumes = 0
 		}
-		if err == io.EOF { //nolint:errorlint // as io.Reader specifies
+		if err == io.EOF {
 			d.err = err
 		} else if err != nil {
 			d.err = d.bucket.wrap("read", d.name, d.resume(cause(d.attempt.ctx, err)))

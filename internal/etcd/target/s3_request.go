@@ -72,6 +72,11 @@ type attempt struct {
 
 // send calls request, and repeats it for a few seconds while it fails for a reason that may pass.
 func (b *bucket) send(ctx context.Context, request func(*attempt) error) error {
+	return b.sendWithTimeout(ctx, b.timeout, request)
+}
+
+// sendWithTimeout is like send. An attempt fails if it makes no progress for the timeout.
+func (b *bucket) sendWithTimeout(ctx context.Context, timeout time.Duration, request func(*attempt) error) error {
 	var waited time.Duration
 	for tries, stalls := 1, 0; ; tries++ {
 		keys, err := b.keys.get(ctx)
@@ -79,7 +84,7 @@ func (b *bucket) send(ctx context.Context, request func(*attempt) error) error {
 			return err
 		}
 		region, _ := b.region.Load().(string)
-		a, err := b.newAttempt(ctx, keys, region)
+		a, err := b.newAttempt(ctx, timeout, keys, region)
 		if err != nil {
 			return err
 		}
@@ -125,7 +130,7 @@ func cause(ctx context.Context, err error) error {
 	return err
 }
 
-func (b *bucket) newAttempt(ctx context.Context, keys keys, region string) (*attempt, error) {
+func (b *bucket) newAttempt(ctx context.Context, timeout time.Duration, keys keys, region string) (*attempt, error) {
 	a := &attempt{transport: b.transport}
 	options := &minio.Options{
 		Creds:      credentials.NewStaticV4(keys.id, keys.secret, keys.token),
@@ -143,7 +148,7 @@ func (b *bucket) newAttempt(ctx context.Context, keys keys, region string) (*att
 	}
 	// By default the client would use other host names than AWS's own tools, which firewalls may not allow.
 	a.client.SetS3EnableDualstack(strings.Contains(b.endpoint.Host, ".dualstack."))
-	a.ctx, a.dog = newWatchdog(ctx, b.timeout)
+	a.ctx, a.dog = newWatchdog(ctx, timeout)
 	return a, nil
 }
 

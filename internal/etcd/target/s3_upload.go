@@ -3,7 +3,7 @@ package target
 import (
 	"bytes"
 	"context"
-	"crypto/md5" //nolint:gosec // S3's checksum against damage in transit
+	"crypto/md5"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -45,7 +45,7 @@ var putOptions = minio.PutObjectOptions{DisableContentSha256: true}
 // checksums returns the values of the headers Content-MD5 and X-Amz-Content-Sha256. Unlike the newer
 // checksums in trailers, these are accepted by all stores.
 func checksums(data []byte) (md5Base64, sha256Hex string) {
-	m, s := md5.Sum(data), sha256.Sum256(data) //nolint:gosec // see the import
+	m, s := md5.Sum(data), sha256.Sum256(data)
 	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
 }
 
@@ -82,7 +82,7 @@ func readPart(ctx context.Context, r io.Reader, buf []byte, size int) (part []by
 		n, err = r.Read(buf[len(buf):min(cap(buf), size)])
 		buf = buf[:len(buf)+n]
 	}
-	if err == io.EOF { //nolint:errorlint // a wrapped io.EOF is a failure
+	if err == io.EOF { // a wrapped io.EOF is a failure
 		return buf, true, nil
 	}
 	return buf, false, err
@@ -100,10 +100,8 @@ func (b *bucket) putMultipart(ctx context.Context, key string, first []byte, r i
 	}
 	parts, err := b.putParts(ctx, key, id, first, r, sizeHint)
 	if err == nil {
-		err = b.send(ctx, func(a *attempt) error {
-			// A server may be silent while it joins the parts.
-			a.dog.timeout *= 6
-			a.dog.restart()
+		// A server may be silent for long while it joins the parts.
+		err = b.sendWithTimeout(ctx, 6*b.timeout, func(a *attempt) error {
 			_, err := a.client.CompleteMultipartUpload(a.ctx, b.name, key, id, parts, putOptions)
 			return err
 		})

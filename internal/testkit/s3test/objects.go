@@ -3,7 +3,7 @@ package s3test
 import (
 	"bytes"
 	"cmp"
-	"crypto/md5" //nolint:gosec // S3's checksum
+	"crypto/md5"
 	"encoding/base64"
 	"encoding/xml"
 	"fmt"
@@ -66,7 +66,7 @@ func readBody(r *http.Request) (*object, *failure) {
 	if _, err := io.ReadFull(r.Body, data); err != nil || r.ContentLength < 0 {
 		return nil, fail(http.StatusBadRequest, "IncompleteBody")
 	}
-	sum := md5.Sum(data) //nolint:gosec // S3's checksum
+	sum := md5.Sum(data)
 	if want := r.Header.Get("Content-Md5"); want != "" && want != base64.StdEncoding.EncodeToString(sum[:]) {
 		return nil, fail(http.StatusBadRequest, "BadDigest")
 	}

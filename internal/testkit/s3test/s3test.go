@@ -21,7 +21,7 @@ const (
 	Bucket    = "backups"
 	Region    = "us-east-1"
 	AccessKey = "s3test-access-key"
-	SecretKey = "s3test-secret-key" //nolint:gosec // protects nothing
+	SecretKey = "s3test-secret-key"
 )
 
 // WeedVariable is the environment variable that names SeaweedFS's program, weed.
@@ -116,10 +116,14 @@ func (s *Server) Remove(key string) {
 	s.must(http.MethodDelete, key, nil, nil)
 }
 
-// BeginUpload begins a multipart upload and leaves it incomplete, as a killed client does.
+// BeginUpload sends one part of a multipart upload and leaves it incomplete, as a killed client does.
 func (s *Server) BeginUpload(key string) {
 	s.t.Helper()
-	s.must(http.MethodPost, key, url.Values{"uploads": {""}}, nil)
+	var upload struct {
+		ID string `xml:"UploadId"`
+	}
+	s.check(xml.Unmarshal(s.must(http.MethodPost, key, url.Values{"uploads": {""}}, nil), &upload))
+	s.must(http.MethodPut, key, url.Values{"uploadId": {upload.ID}, "partNumber": {"1"}}, []byte("part"))
 }
 
 // Uploads returns the keys of the incomplete multipart uploads.

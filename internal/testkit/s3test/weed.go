@@ -21,6 +21,7 @@ const weedIdentities = `{"identities": [{
 }]}`
 
 // StartWeed starts SeaweedFS. It skips the test if [WeedVariable] is not set. Stop kills the process.
+// Each start takes about 20 seconds, most of which SeaweedFS only waits.
 func StartWeed(t testing.TB) *Server {
 	t.Helper()
 	program := os.Getenv(WeedVariable)
@@ -41,6 +42,8 @@ func StartWeed(t testing.TB) *Server {
 		_, httpPort, _ := net.SplitHostPort(addrs[2*i])
 		_, grpcPort, _ := net.SplitHostPort(addrs[2*i+1])
 		args = append(args, "-"+name+".port="+httpPort, "-"+name+".port.grpc="+grpcPort)
+		// No flag moves these sockets.
+		t.Cleanup(func() { _ = os.Remove("/tmp/seaweedfs-" + name + "-grpc-" + grpcPort + ".sock") })
 	}
 	process := &testproc.Process{Log: filepath.Join(dir, "weed.log"), Env: []string{"AWS_ACCESS_KEY_ID=", "AWS_SECRET_ACCESS_KEY="}}
 	s := &Server{
@@ -66,11 +69,14 @@ func StartWeed(t testing.TB) *Server {
 	return s
 }
 
-// probe creates the bucket, and returns nil if an object can be stored in it.
+// probe creates the bucket, and returns nil if objects can be stored in it. It writes twice, because
+// SeaweedFS holds up writes for 15 seconds after it has created its first volume.
 func (s *Server) probe() error {
 	_, _ = s.send(http.MethodPut, "", nil, nil) // fails if the bucket exists
-	if _, err := s.send(http.MethodPut, "probe", nil, make([]byte, 64<<10)); err != nil {
-		return err
+	for range 2 {
+		if _, err := s.send(http.MethodPut, "probe", nil, []byte("probe")); err != nil {
+			return err
+		}
 	}
 	_, err := s.send(http.MethodDelete, "probe", nil, nil)
 	return err
