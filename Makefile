@@ -253,8 +253,14 @@ monitoring-test: ## test the alerts and the dashboard with Prometheus
 console-test: ## check the console's types, and test it in Chromium
 	cd test/console && npm ci --no-audit --no-fund && npm test
 
+# SeaweedFS waits about 20 seconds after each start, so the two packages run at the same time.
+.PHONY: backup-test
+backup-test: ## test backups with a real S3 server (needs weed, the program of SeaweedFS)
+	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
+	MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./internal/etcd/target ./test/process -run 'TestContract|Backup'
+
 .PHONY: check-deploy
-check-deploy: console-test monitoring-test chart-test release-test ## the four targets above
+check-deploy: console-test monitoring-test chart-test release-test backup-test ## the five targets above
 
 .PHONY: bench-etcd
 bench-etcd: ## compare the server with etcd (BENCH='-only reads,watch …'; -h tells more)

@@ -22,3 +22,35 @@ func TestLinkedModules(t *testing.T) {
 		t.Errorf("linked modules:\n%q\nwant\n%q", got, want)
 	}
 }
+
+// TestOnlyBackupsLinkTheirClients: each of these modules has one importer, and programs that embed
+// the library or the store link neither.
+func TestOnlyBackupsLinkTheirClients(t *testing.T) {
+	t.Chdir(root)
+	importers := map[string]string{
+		"github.com/minio/minio-go": "internal/etcd/target",
+		"filippo.io/age":            "internal/etcd/archive",
+	}
+	args := []string{"list", "-deps"}
+	for _, p := range parseTree(t) {
+		for _, i := range p.imports {
+			for module, importer := range importers {
+				if within(i.path, module) && p.path != importer {
+					t.Errorf("%s: only %s may import %s", i.at, importer, module)
+				}
+			}
+		}
+	}
+	for folder := range strings.FieldsSeq(public + "kv mustertest") {
+		args = append(args, "./"+folder)
+	}
+	out, err := exec.Command("go", args...).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for module := range importers {
+		if strings.Contains(string(out), module) {
+			t.Errorf("the library or kv links %s", module)
+		}
+	}
+}

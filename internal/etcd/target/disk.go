@@ -94,7 +94,7 @@ func (d disk) write(ctx context.Context, r io.Reader, store func(io.Reader) erro
 	pr, pw := pipe(ctx)
 	result := d.start(ctx, func() error {
 		err := store(pr)
-		pr.Close()
+		_ = pr.Close()
 		return err
 	})
 	buf := make([]byte, copyBytes)
