@@ -100,6 +100,7 @@ func (a *applier) commit(st *engine.State) error {
 		return fmt.Errorf("write revisions up to %d: %w", st.Current, err)
 	}
 	st.Auth, st.Migration, st.Journal = a.cached.auth, a.cached.migration, a.journal.State()
+	a.cacheUnshipped()
 	a.database.Publish(st)
 	a.cached.leases.publish()
 	// Watches are told last, so that a client that gets an event can read its revision.

@@ -37,6 +37,12 @@
 // the program checks the permission with [Store.Auth]. The program also identifies the
 // user, by password, token or certificate.
 //
+// # Backups
+//
+// While the server's backups are on, the store keeps a journal with a small entry for each command
+// that changed something; see [Store.Journal]. Keys and values are read from the history, so the purge
+// stops at the start of the journal. [Load] builds a store from such a backup.
+//
 // # Invariants
 //
 //   - The revision starts at 1. Every command that changes keys increases it by one;
@@ -72,5 +78,7 @@
 //     revision for watches and the purge; cached counts of keys
 //   - query: reads as of one revision, range requests, sorting
 //   - recent: a cache of the keys written since the last flush
+//   - journaldb: the records of the journal, and reading the changes of its entries
+//   - load, bulk: building a database from a backup; writing tables, and sorting on disk
 //   - watch, auth: watches; users and roles
 package kv

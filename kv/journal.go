@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"math"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/journal"
@@ -108,4 +109,21 @@ func (a *applier) journalAuth(next *Auth, changed []auth.Record) {
 		}
 	}
 	a.entry.Auth = c
+}
+
+// cacheUnshipped updates the cache of changes at the end of an Apply call, before its state is published.
+func (a *applier) cacheUnshipped() {
+	cache, before := &a.database.Unshipped, &a.database.State.Load().Journal
+	if !a.journal.On {
+		if before.On {
+			cache.Shipped(math.MaxInt64)
+		}
+		return
+	}
+	if a.partialBatches == 0 && !a.pending.Imported {
+		cache.Add(a.pending.Changes)
+	}
+	if start := a.journal.Start.Revision; start != before.StartRevision {
+		cache.Shipped(start)
+	}
 }

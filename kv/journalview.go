@@ -27,13 +27,13 @@ func (j storeJournal) View(ctx context.Context, read func(context.Context, journ
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer d.AfterRetired(cancel)()
-		return read(ctx, &journalView{db: d.DB, snapshot: sn, state: st})
+		return read(ctx, &journalView{database: d, snapshot: sn, state: st})
 	})
 }
 
 // journalView implements [journal.View].
 type journalView struct {
-	db       *pebble.DB
+	database *engine.Database
 	snapshot *pebble.Snapshot
 	state    *engine.State
 }
@@ -85,8 +85,8 @@ func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) 
 // percentBefore estimates the share of the versions that come before key. It is below 100.
 func (v *journalView) percentBefore(key []byte) int {
 	lower, upper := mvcc.VersionBounds()
-	before, beforeErr := v.db.EstimateDiskUsage(lower, mvcc.AppendPrefix(nil, key))
-	all, allErr := v.db.EstimateDiskUsage(lower, upper)
+	before, beforeErr := v.database.DB.EstimateDiskUsage(lower, mvcc.AppendPrefix(nil, key))
+	all, allErr := v.database.DB.EstimateDiskUsage(lower, upper)
 	if beforeErr != nil || allErr != nil || all == 0 {
 		return 0
 	}
@@ -101,7 +101,11 @@ func (v *journalView) Entries(
 		return fmt.Errorf("kv: can't read the entries after %d up to %d: the journal has those after %d up to %d",
 			after, through, j.Start.Seq, j.End.Seq)
 	}
-	changes := journaldb.NewChanges(v.snapshot, v.state.Current)
+	var cached mvcc.CachedChanges
+	if change != nil {
+		cached = v.database.Unshipped.Read(v.state.Current)
+	}
+	changes := journaldb.NewChanges(v.snapshot, cached, v.state.Current)
 	defer func() { err = cmp.Or(err, changes.Close()) }()
 	kv := &mvccpb.KeyValue{}
 	var size int64 // of the changes of the current entry

@@ -93,7 +93,7 @@ type Store interface {
 	View(ctx context.Context, read func(context.Context, View) error) error
 }
 
-// View is a store at one moment. The functions that its methods call must not keep their arguments.
+// View is a store at one moment. The functions that its methods call must not keep or modify their arguments.
 type View interface {
 	// Journal returns the state of the journal.
 	Journal() *State
@@ -103,11 +103,14 @@ type View interface {
 	// It returns their hash, which equals that of kv.Store.HashKV. progress may be nil.
 	Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (hash uint32, err error)
 	// Entries visits the entries with after < Seq <= through, which must be in the journal. If change is
-	// not nil, it is called after each entry with the entry's changes of keys, in order.
+	// not nil, it is called after each entry with the entry's changes of keys, in order. The store then
+	// keeps up to 48 MiB of further changes in memory for the next call, until they are trimmed.
 	Entries(ctx context.Context, after, through uint64, entry func(*Entry) error, change func(etcdsnap.Change) error) error
 }
 
 // Loader builds a store from a backup; see kv.Load. Its methods keep no references to their arguments.
+// They, or kv.Load at the end, return an [etcdsnap.ErrDamaged] for input that no store can have produced.
+// The caller may leave out keys, each with all its versions and changes, but no entries.
 type Loader interface {
 	// Begin comes first. It sets the state that View.State has returned.
 	Begin(etcdsnap.State) error

@@ -25,6 +25,7 @@ type Database struct {
 	Index     Index
 	Summary   *mvcc.Summary // set before the database becomes the current one; nil if it never does
 	Pages     mvcc.PageCounts
+	Unshipped mvcc.ChangeCache
 	writing   chan struct{} // see LockWrites
 	readers   sync.WaitGroup
 	epoch     *sync.WaitGroup // contains new readers; see Engine.nextEpoch

@@ -14,15 +14,19 @@ import (
 
 // Changes reads the changes of keys in the order of their revisions, in bounded memory.
 //
-// The event log has that order, but the versions are stored by key. So Changes takes a window of
-// events from the log, and reads their versions sorted by key, which visits each block once.
+// Revisions that are not cached are read from disk. The event log has their order, but the versions are
+// stored by key. So Changes takes a window of events from the log, and reads their versions sorted by
+// key, which visits each block once.
 type Changes struct {
 	Limits WindowLimits
 
-	db     pebble.Reader
+	db      pebble.Reader
+	cached  mvcc.CachedChanges
+	current int64 // the last revision that may be read
+
 	log    *pebble.Iterator // at the next record of the event log; opened on first use
-	first  int64            // the first revision to read
-	last   int64            // the last revision that may be read
+	first  int64            // first and last are the run of revisions that is being read from disk
+	last   int64
 	window []windowChange
 	next   int     // index in window
 	order  []int32 // the puts of the window, sorted by key
@@ -46,23 +50,41 @@ type windowChange struct {
 	stored []byte
 }
 
-// NewChanges returns a reader of revisions up to last. The caller must close it.
-func NewChanges(db pebble.Reader, last int64) *Changes {
-	return &Changes{db: db, last: last, Limits: WindowLimits{Changes: 32 << 10, KeyBytes: 4 << 20, ValueBytes: 12 << 20}}
+// NewChanges returns a reader of revisions up to current. The caller must close it.
+func NewChanges(db pebble.Reader, cached mvcc.CachedChanges, current int64) *Changes {
+	limits := WindowLimits{Changes: 32 << 10, KeyBytes: 4 << 20, ValueBytes: 12 << 20}
+	return &Changes{Limits: limits, db: db, cached: cached, current: current}
 }
 
 // Close releases the reader's iterator.
 func (r *Changes) Close() error {
-	if r.log == nil {
+	log := r.log
+	if r.log = nil; log == nil {
 		return nil
 	}
-	return r.log.Close()
+	return log.Close()
 }
 
 // Visit visits the changes of a revision, until visit fails. Each call after the first must be for
 // the next revision. The history must not be purged. visit must not keep its argument.
 func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
-	r.first = cmp.Or(r.first, revision)
+	cached, ok := r.cached.Seek(revision)
+	if cached == revision {
+		return r.cached.Visit(revision, visit)
+	}
+	if revision > r.last {
+		if r.first, r.last = revision, r.current; ok {
+			r.last = min(r.last, cached-1)
+		}
+		if err := r.Close(); err != nil {
+			return err
+		}
+	}
+	return r.visitStored(revision, visit)
+}
+
+// visitStored visits the changes of the next revision on disk.
+func (r *Changes) visitStored(revision int64, visit func(mvcc.Change) error) error {
 	for at := (mvcc.Revision{Main: revision}); ; at.Sub++ {
 		if r.next == len(r.window) {
 			if err := errors.Join(r.readEvents(), r.readValues()); err != nil {

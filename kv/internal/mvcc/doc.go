@@ -45,6 +45,10 @@
 // large values therefore has a second copy of each version in the keyspace 'i', with the
 // length of the value, as a uvarint, in place of the value.
 //
+// # Changes for backups
+//
+// A [ChangeCache] keeps the latest changes in memory on the member that ships them.
+//
 // # Counts and deleted keys
 //
 // A [Summary] in memory remembers how many keys there are in ranges that were scanned before,
