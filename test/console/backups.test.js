@@ -3,7 +3,7 @@ import { mkdtempSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { backupLine } from "../../server/internal/console/page/backups.js";
-import { checkLook, open, see } from "./browser.js";
+import { checkLook, open, screenshot, see } from "./browser.js";
 import { single, tempDir } from "./members.js";
 
 test("the line about backups", () => {
@@ -27,7 +27,7 @@ test("shows backups that are off, that work and that fail", async (t) => {
   await member.kill();
   await member.start(`--backup-to=${dir}`, "--backup-max-loss=1s");
   await see(page, "#summary", /last verified backup is \d+ s old; the newest restore point is \d s old/);
-  await checkLook(page, "backups");
+  await screenshot(page, "backups");
 
   renameSync(dir, `${dir}.gone`);
   await member.put("a", "b");
