@@ -122,6 +122,11 @@ func checkRestore(t *testing.T, env, flags []string, want moment) {
 // awaitBackups waits until the status of the backups fulfills a condition.
 func awaitBackups(t *testing.T, m *member, what string, ok func(backups.Status) bool) (st backups.Status) {
 	t.Helper()
+	defer func() {
+		if t.Failed() {
+			t.Logf("%s: %+v", what, st)
+		}
+	}()
 	eventually(t, what, func() bool {
 		st = backups.Status{}
 		return m.get("/v1/backup", &st) == nil && ok(st)

@@ -48,7 +48,7 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 		a.uploader, a.lastSeen = st.Uploader, time.Now()
 	}
 	gone := !exists || time.Since(a.lastSeen) > a.ElectionTimeout
-	failing := st.Failures[taskOpen] != failure{} || st.Failures[taskShip] != failure{} || st.Failures[taskFull] != failure{}
+	failing := st.hasFailed(taskOpen, taskShip, taskFull)
 	local := a.backups.uploader.Load()
 	idleLeader := st.Uploader == members.Self.ID && (local == nil || local.work.Load() == nil)
 	if !gone && !failing && !idleLeader {

@@ -76,6 +76,18 @@ func TestOutageOfTheTargetLeavesNoGap(t *testing.T) {
 	}
 }
 
+// Each task that has failed is repeated, also if it is not due for an hour.
+func TestFailuresEndWithTheirCause(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	c.set(c.settings())
+	bringBack := c.takeTargetAway()
+	if job := c.now(); job.Error == "" {
+		t.Errorf("a backup without a target: %+v", job)
+	}
+	bringBack()
+	c.awaitOK()
+}
+
 func TestPendingChangesAreBounded(t *testing.T) {
 	for name, limit := range map[string]struct{ pending, quota int64 }{"limit": {64 << 10, 0}, "quota": {0, 8 << 20}} {
 		t.Run(name, func(t *testing.T) {

@@ -94,6 +94,14 @@ const (
 	taskExpire task = "delete expired backups"
 )
 
+// tasks lists all tasks, the most important first.
+var tasks = []task{taskOpen, taskShip, taskFull, taskVerify, taskScrub, taskExpire}
+
+// hasFailed reports whether the last attempt of one of the given tasks has failed.
+func (r *record) hasFailed(tasks ...task) bool {
+	return slices.ContainsFunc(tasks, func(t task) bool { return r.Failures[t] != failure{} })
+}
+
 // failure is the last error of a task.
 type failure struct {
 	Member string `json:"member"`
@@ -117,6 +125,9 @@ func (r *record) endsGap(f *full) bool {
 func (r *record) nextFull(every time.Duration, now time.Time) time.Time {
 	last := r.newest()
 	if r.FullDue || !r.endsGap(last) || r.NowJob.Requested > max(r.NowJob.Done, last.Job) {
+		return now
+	}
+	if r.hasFailed(taskFull) || r.hasFailed(taskVerify) && r.Uploaded == nil { // only a success ends a failure
 		return now
 	}
 	if last.Time.After(now.Add(every)) { // a clock was wrong

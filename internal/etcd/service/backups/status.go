@@ -3,7 +3,6 @@ package backups
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -69,10 +68,10 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 		return reasons
 	}
 	shared := len(reasons)
-	var last string
-	for _, t := range slices.Sorted(maps.Keys(st.Failures)) {
-		if f := st.Failures[t]; f.Error != last {
-			reasons, last = append(reasons, diagnose.BackupFailing(f.Member, string(t), f.Error)), f.Error
+	for _, t := range tasks {
+		if f, failed := st.Failures[t]; failed {
+			reasons = append(reasons, diagnose.BackupFailing(f.Member, string(t), f.Error))
+			break // the others mostly have the same cause
 		}
 	}
 	switch {

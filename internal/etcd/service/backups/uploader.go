@@ -85,7 +85,7 @@ func (u *uploader) maintain(ctx context.Context) {
 			if u.attempt(ctx, taskExpire, &expireRetry, u.expire) == nil {
 				expiredFor = st.Verified.Name
 			}
-		case now.Sub(u.scrubbed) >= u.scrubInterval() && scrubRetry.over():
+		case (now.Sub(u.scrubbed) >= u.scrubInterval() || st.hasFailed(taskScrub)) && scrubRetry.over():
 			_ = u.attempt(ctx, taskScrub, &scrubRetry, func(ctx context.Context) error { return u.scrub(ctx, false) })
 		case st.VerifyJob.Requested > st.VerifyJob.Done && st.Verified != nil && !st.FullDue:
 			u.verifyOnRequest(ctx, st.VerifyJob.Requested)
@@ -103,7 +103,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 	if ctx.Err() != nil || errors.Is(err, errReplaced) {
 		return errReplaced
 	}
-	_, failedBefore := before.Failures[t]
+	failedBefore := before.hasFailed(t)
 	if err == nil {
 		*retry = backoff{}
 		if !failedBefore {
