@@ -276,9 +276,11 @@ func writeGolden(t *testing.T, dir string) {
 		}}))
 		c.apply(kv.EncodeAuth(&pb.AuthUserAddRequest{Name: "root", Options: &authpb.UserAddOptions{NoPassword: true}}))
 		c.apply(kv.EncodeAuth(&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		c.apply(kv.EncodeAuth(&pb.AuthRoleAddRequest{Name: "reader"}))
 		c.apply(kv.EncodeAuth(&pb.AuthEnableRequest{}))
 		c.ship()
 		record(c.ship())
+		record(c.full())
 		to.write("states.txt", states)
 	}
 }
