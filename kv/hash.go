@@ -133,16 +133,22 @@ const (
 
 // eachVersion visits the versions up to revision rev that remain once the compacted history is
 // purged, until visit fails. It skips the others, so the result is the same on all members,
-// however far their purges have got.
+// however far their purges have got. db must not change meanwhile.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
 	var r mvcc.Reader // used to decode versions
 	var seen []byte   // the last key that has a version at the compacted revision
-	lower, upper := mvcc.VersionBounds()
-	return mvcc.VisitEntries(db, lower, upper, func(it *pebble.Iterator) (bool, error) {
+	var left int      // bytes until the iterator is replaced
+	next, upper := mvcc.VersionBounds()
+	step := func(it *pebble.Iterator) (bool, error) {
+		if left <= 0 {
+			next = bytes.Clone(it.Key())
+			return false, nil
+		}
 		c, err := r.Decode(it)
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return false, err
 		}
+		left -= mvcc.BatchBytes(c.Key, c.Value)
 		kept := c.Main > compacted || !c.Deleted() && !bytes.Equal(c.Key, seen)
 		if c.Main == compacted {
 			kept, seen = kept || h == withEvents, append(seen[:0], c.Key...)
@@ -156,8 +162,20 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h 
 			it.Next()
 		}
 		return true, err
-	})
+	}
+	for next != nil {
+		lower := next
+		next, left = nil, iteratorBytes
+		if err := mvcc.VisitEntries(db, lower, upper, step); err != nil {
+			return err
+		}
+	}
+	return nil
 }
+
+// iteratorBytes is how much eachVersion reads with one iterator. An iterator keeps all tables on disk
+// that existed when it was opened, so a slow reader could otherwise double the size of the store.
+const iteratorBytes = 8 << 20
 
 // hashVersions writes to h the key versions that can be read at revision rev or before.
 func hashVersions(ctx context.Context, h hash.Hash32, r pebble.Reader, rev, compacted int64) error {

@@ -288,6 +288,30 @@ func TestViewIgnoresLaterCommandsAndPurges(t *testing.T) {
 	}))
 }
 
+// TestVersionsOfALargeStore reads more than one iterator does, and more than one step of progress.
+func TestVersionsOfALargeStore(t *testing.T) {
+	d := openDriver(t, Options{FS: vfs.NewMem()})
+	var want, got []int64
+	for i := range int64(12) {
+		d.do(&pb.PutRequest{Key: []byte{byte(100 - i/3)}, Value: make([]byte, 1<<20)})
+		want = slices.Insert(want, 0, i+2)
+	}
+	must(t, d.Prepare())
+	var percents []int
+	must(t, d.Journal().View(t.Context(), func(ctx context.Context, v journal.View) error {
+		_, err := v.Versions(ctx,
+			func(c etcdsnap.Change) error { got = append(got, c.ModRevision); return nil },
+			func(percent int) { percents = append(percents, percent) })
+		return err
+	}))
+	if !slices.Equal(got, want) {
+		t.Errorf("revisions %v, want %v", got, want)
+	}
+	if n := len(percents); n < 3 || !slices.IsSorted(percents) || percents[n-2] == 0 || percents[n-1] != 100 {
+		t.Errorf("progress %v", percents)
+	}
+}
+
 func TestFoundingRemovesTheJournal(t *testing.T) {
 	d := newDriver(t)
 	d.setJournal(journal.Command{On: true, Record: []byte("r")})

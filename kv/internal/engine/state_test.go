@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -29,7 +30,7 @@ func TestFormats(t *testing.T) {
 		}
 		want := *want
 		want.Unfinished = tt.format == unfinishedFormat
-		if err != nil || *got != want {
+		if err != nil || !reflect.DeepEqual(*got, want) {
 			t.Errorf("format %d: %+v, %v", tt.format, got, err)
 		}
 	}
