@@ -68,7 +68,7 @@ func (r *Changes) Close() error {
 // Visit visits the changes of a revision, until visit fails. Each call after the first must be for
 // the next revision. The history must not be purged. visit must not keep its argument.
 func (r *Changes) Visit(revision int64, visit func(mvcc.Change) error) error {
-	cached, ok := r.cached.Seek(revision)
+	cached, ok := r.cached.SkipTo(revision)
 	if cached == revision {
 		return r.cached.Visit(revision, visit)
 	}

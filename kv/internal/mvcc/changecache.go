@@ -105,8 +105,8 @@ func (c *ChangeCache) Read(last int64) CachedChanges {
 // CachedChanges reads the content of a [ChangeCache], in ascending order of revisions.
 type CachedChanges struct{ blocks []changeBlock }
 
-// Seek returns the first cached revision at or after the given one. ok is false if there is none.
-func (r *CachedChanges) Seek(revision int64) (cached int64, ok bool) {
+// SkipTo returns the first cached revision at or after the given one. ok is false if there is none.
+func (r *CachedChanges) SkipTo(revision int64) (cached int64, ok bool) {
 	for len(r.blocks) > 0 && r.blocks[0].last < revision {
 		r.blocks = r.blocks[1:]
 	}
@@ -116,7 +116,7 @@ func (r *CachedChanges) Seek(revision int64) (cached int64, ok bool) {
 	return max(revision, r.blocks[0].first), true
 }
 
-// Visit visits the changes of the revision that Seek has returned, until visit fails. visit must not
+// Visit visits the changes of the revision that SkipTo has returned, until visit fails. visit must not
 // modify them.
 func (r *CachedChanges) Visit(revision int64, visit func(Change) error) error {
 	b := &r.blocks[0]

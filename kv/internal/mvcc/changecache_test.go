@@ -23,10 +23,10 @@ func TestChangeCacheIsBoundedAndOnlyFilledForAReader(t *testing.T) {
 	add(60)
 	expect(47)
 	r := c.Read(revision)
-	if first, _ := r.Seek(2); first != 3 {
+	if first, _ := r.SkipTo(2); first != 3 {
 		t.Errorf("the first cached revision is %d, want 3", first)
 	}
-	if cached, ok := r.Seek(50); ok {
+	if cached, ok := r.SkipTo(50); ok {
 		t.Errorf("revision %d is cached, although it does not fit", cached)
 	}
 	c.Shipped(42)
