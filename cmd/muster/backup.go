@@ -132,7 +132,7 @@ func printBackupProblems(w io.Writer, st backups.Status) {
 
 // describeTime returns a time in the local zone, and how far it is from now.
 func describeTime(t time.Time) string {
-	text, ago := t.Local().Format(time.RFC3339), time.Since(t).Round(time.Second)
+	text, ago := listedTime(t), time.Since(t).Round(time.Second)
 	if ago < 0 {
 		return fmt.Sprintf("%s (in %v)", text, -ago)
 	}

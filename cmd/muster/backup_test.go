@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -19,6 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/testkit/s3test"
 )
 
 // backupUser runs commands against one endpoint.
@@ -246,19 +246,6 @@ func TestBackupNowOutlastsTheTimeoutAndItsMember(t *testing.T) {
 	backupUser{t, first + "," + second}.try(exit.OK, "backup now --timeout 1s", "backed up")
 }
 
-func TestListedTimesLieInTheirWindow(t *testing.T) {
-	start := time.Date(2026, 12, 1, 10, 4, 0, 123456789, time.UTC)
-	for _, length := range []time.Duration{0, time.Millisecond, time.Second, time.Hour} {
-		w := archive.Window{First: archive.Point{Time: start}, Last: archive.Point{Time: start.Add(length)}}
-		for _, at := range []time.Time{w.First.Time, w.Last.Time} {
-			got, err := archive.ParseTime(timeIn(w, at), start.Add(2*time.Hour))
-			if err != nil || got.Before(w.First.Time) || got.After(w.Last.Time) || got.Sub(at).Abs() >= time.Second {
-				t.Errorf("%v in a window of %v is listed as %s: %v", at, length, timeIn(w, at), err)
-			}
-		}
-	}
-}
-
 func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 	t.Parallel()
 	tmp := t.TempDir()
@@ -310,6 +297,41 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 	kept.has("/a 1")
 	kept.try(exit.OK, "get /a --rev 1")
 	kept.try(exit.OK, "put /a 3", "revision 3")
+	kept.try(exit.OK, "backup undo --all --yes --at-revision 3"+from+identity, "can't be undone", "muster get --rev 3")
+	kept.has("/a 2")
+}
+
+func TestVerifyAfterACompactionComparesTheFullBackup(t *testing.T) {
+	t.Parallel()
+	key := filepath.Join(t.TempDir(), "key")
+	o, _ := backedUp(t, t.TempDir(), "--max-loss off --encrypt-to "+backupUser{T: t}.try(exit.OK, "backup keygen "+key))
+	o.try(exit.OK, "put /a 1")
+	o.try(exit.OK, "compact 2")
+	o.try(exit.OK, "backup verify --identity "+key, "the full backup of revision 1 was restored")
+	o.try(exit.OK, "backup keygen "+key+"2")
+	o.try(exit.Failed, "backup verify --identity "+key+"2", "another key")
+}
+
+func TestRestoreFromS3(t *testing.T) {
+	s3 := s3test.StartFakeTLS(t)
+	s3.Setenv(t)
+	to := fmt.Sprintf("s3://%s/a/ --s3-endpoint %s --s3-path-style --s3-ca-file %s", s3test.Bucket, s3.Endpoint, s3.CAFile)
+	o := backupUser{T: t}
+	var stop func()
+	o.endpoint, stop = alone(t, "n1", t.TempDir())
+	o.try(exit.OK, "put /a 1")
+	o.try(exit.OK, "backup set --to "+to)
+	o.try(exit.OK, "backup now")
+	stop()
+	var first, second struct {
+		Revision        int64
+		Backup, Command string
+	}
+	o.decode(exit.OK, "restore --data-dir "+t.TempDir()+" --from "+to, &first)
+	again := strings.ReplaceAll(strings.TrimPrefix(first.Command, "muster"), "'", "")
+	if o.decode(exit.OK, again+" --data-dir "+t.TempDir(), &second); first.Revision != 2 || first.Backup != second.Backup {
+		t.Errorf("restored %+v, and then %+v", first, second)
+	}
 }
 
 func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {
@@ -334,12 +356,13 @@ func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {
 	var listed struct{ Series []backups.Listing }
 	away.decode(exit.OK, "backup list --from "+one, &listed)
 	full := filepath.Join(one, listed.Series[0].Fulls[0].Name)
+	away.try(exit.Failed, "restore "+full+" --data-dir "+t.TempDir(), "muster restore --from "+one)
 	content, err := os.ReadFile(full)
 	if err != nil {
 		t.Fatal(err)
 	}
 	content[len(content)/2] ^= 1
-	if err := os.WriteFile(full, content, fs.ModePerm); err != nil {
+	if err := os.WriteFile(full, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	away.try(exit.Failed, "backup verify --from "+one, "FAILED", filepath.Base(full))

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"path"
-	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -76,15 +75,11 @@ func printListing(w io.Writer, l backups.Listing) {
 	}
 	var rows [][]string
 	for _, f := range l.Fulls {
-		at, note := f.Time.Local().Format(time.RFC3339), ""
-		covers := func(w archive.Window) bool { return !f.Time.Before(w.First.Time) && !f.Time.After(w.Last.Time) }
-		if i := slices.IndexFunc(l.Windows, covers); i >= 0 {
-			at = timeIn(l.Windows[i], f.Time)
-		}
+		note := ""
 		if f.Damaged {
 			note = "damaged"
 		}
-		rows = append(rows, []string{at, fmt.Sprint(f.Revision), event.Bytes(f.Bytes), note})
+		rows = append(rows, []string{listedTime(f.Time), fmt.Sprint(f.Revision), event.Bytes(f.Bytes), note})
 	}
 	fmt.Fprintln(w)
 	table(w, []string{"FULL BACKUP", "#REVISION", "#SIZE", ""}, rows)
@@ -103,7 +98,7 @@ func printWindows(w io.Writer, windows []archive.Window) {
 			rows = append(rows, []string{fmt.Sprintf("  (gap of %v)", roundGap(length))})
 		}
 		rows = append(rows, []string{
-			timeIn(window, window.First.Time), timeIn(window, window.Last.Time),
+			listedTime(window.First.Time), listedTime(window.Last.Time),
 			fmt.Sprintf("%d to %d", window.First.Revision, window.Last.Revision),
 		})
 	}
@@ -118,12 +113,5 @@ func roundGap(d time.Duration) time.Duration {
 	return d.Round(time.Second)
 }
 
-// timeIn formats t, which is in the window w, for --at. It rounds t to a whole second if that stays in w.
-func timeIn(w archive.Window, t time.Time) string {
-	for _, rounded := range []time.Time{t.Truncate(time.Second), t.Truncate(time.Second).Add(time.Second)} {
-		if !rounded.Before(w.First.Time) && !rounded.After(w.Last.Time) {
-			return rounded.Local().Format(time.RFC3339)
-		}
-	}
-	return t.Local().Format(time.RFC3339Nano)
-}
+// listedTime formats a time for --at, which takes the second of a full backup for that backup.
+func listedTime(t time.Time) string { return t.Local().Format(time.RFC3339) }

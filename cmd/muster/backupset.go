@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
@@ -23,7 +22,6 @@ import (
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/target"
-	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -94,7 +92,8 @@ func newSettingsFlags(flags *pflag.FlagSet) *settingsFlags {
 	flags.StringVar(&f.given.Location, "to", "", "target: a directory on the members, or s3://BUCKET/PREFIX")
 	flags.StringVar(&f.given.Every, "every", "", "time between two full backups (at first "+backups.DefaultEvery+")")
 	flags.StringVar(&f.given.Keep, "keep", "",
-		"how long every moment is kept, followed by how long daily and weekly backups are kept (at first "+backups.DefaultKeep+")")
+		"how long every moment is kept, and then how long one backup per day (d), week (w) or other unit is kept "+
+			"(at first "+backups.DefaultKeep+")")
 	flags.StringVar(&f.given.MaxLoss, "max-loss", "",
 		"time within which a change is on the target, or off for full backups only (at first "+backups.DefaultMaxLoss+")")
 	flags.StringVar(&f.maxPending, "max-pending", "",
@@ -235,7 +234,7 @@ func printBackupSettings(w io.Writer, s backups.Settings, series string) {
 	} else { // a later release may know more policies
 		printField(w, "keep", "%s", s.Keep)
 	}
-	if s.MaxLoss == "off" {
+	if s.MaxLoss == backups.MaxLossOff {
 		printField(w, "max loss", "off: only the moments of full backups can be restored")
 	} else {
 		printField(w, "max loss", "%s", s.MaxLoss)
@@ -255,48 +254,4 @@ func s3Arguments(c target.Config) (args []string) {
 		args = append(args, "--s3-path-style")
 	}
 	return args
-}
-
-func (a *app) backupKeygenCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "keygen FILE",
-		Short: "Write a new private key for encrypted backups, and print its public key",
-		Long: `Write a new private key of age to FILE, which must not exist, and print its public key for
-` + "`muster backup set --encrypt-to`" + `. The members don't need the private key. Keep copies of it
-away from them: without it, nobody can restore the backups.`,
-		Args: wantArgs(1, 1),
-	}
-	out := a.newOutput(cmd.Flags())
-	cmd.RunE = func(_ *cobra.Command, args []string) error {
-		file := args[0]
-		if file == "" || file == "-" {
-			return exit.Usagef("give the name of a file for the private key")
-		}
-		private, public, err := archive.NewKey()
-		if err != nil {
-			return err
-		}
-		if err := writePrivateKey(file, private); errors.Is(err, fs.ErrExist) {
-			return exit.Usagef("%s exists already; a key is never replaced, because backups may need it", file)
-		} else if err != nil {
-			return err
-		}
-		printf(a.err, "The private key is in %s. Keep copies of it: without it, nobody can restore the backups.\n", file)
-		return out.print(map[string]string{"file": file, "public_key": public}, func(w io.Writer) { fmt.Fprintln(w, public) })
-	}
-	return cmd
-}
-
-// writePrivateKey creates a file that only its owner can read. The file is durable on return.
-func writePrivateKey(path string, content []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err = cmp.Or(err, f.Sync(), f.Close()); err != nil {
-		_ = os.Remove(path)
-		return err
-	}
-	return fsys.SyncDir(fsys.OS, filepath.Dir(path))
 }

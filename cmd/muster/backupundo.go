@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/cmd/muster/internal/undo"
+	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -30,6 +31,7 @@ type undoRun struct {
 	all, yes, dryRun, showAll bool
 	options                   undo.Options
 
+	status backups.Status // of the cluster's own backups
 	plan   *undo.Plan
 	report undoReport
 }
@@ -120,9 +122,12 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 
 // compare sets u.plan.
 func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch string) error {
-	// This request fails early if the user may not read the keys, or asks for a revision that doesn't exist.
+	// This request also fails early if the user may not read the keys.
 	now, err := undo.Revision(ctx, cluster, u.options.Prefix)
 	if err != nil {
+		return err
+	}
+	if u.status, err = u.session.backupStatus(ctx); err != nil {
 		return err
 	}
 	if err := u.source.open(ctx, u.session); err != nil {
@@ -162,7 +167,8 @@ func (u *undoRun) apply(ctx context.Context) error {
 			}
 		},
 	})
-	u.report.Applied, u.report.Written, u.report.Before = true, result.Written, result.Before
+	u.report.Applied, u.report.Before = true, result.Before
+	u.report.Written, u.report.Unknown = result.Written, result.Unknown
 	hint := fmt.Sprintf("To write the rest, repeat the command with --at-revision %d.", u.report.Revision)
 	if ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted")

@@ -71,7 +71,8 @@ func TestUndoReportsAKeyThatChangesAfterThePreview(t *testing.T) {
 		More bool
 	}
 	o.decode(exit.OK, undo+" --dry-run --show-all", &report)
-	if len(report.Keys) != shownKeys+2 || report.More || report.Applied || report.Plan.Create != shownKeys+2 || report.Revision != shownKeys+3 {
+	if len(report.Keys) != shownKeys+2 || report.More || report.Applied ||
+		report.Plan.Create != shownKeys+2 || report.Revision != shownKeys+3 {
 		t.Errorf("report %+v", report)
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/cmd/muster/internal/undo"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/service/backups"
 )
 
 const (
@@ -27,6 +28,7 @@ type undoReport struct {
 	Plan         undo.Counts  `json:"plan"`
 	Applied      bool         `json:"applied"` // false: the plan was only shown
 	Written      int64        `json:"written"`
+	Unknown      bool         `json:"unknown,omitempty"`         // one more transaction may have been applied
 	Before       int64        `json:"revision_before,omitempty"` // to go back to, in order to undo the undo
 	OmittedCount int64        `json:"omitted_count"`
 	Omitted      []omittedKey `json:"omitted,omitempty"`
@@ -90,6 +92,9 @@ func (u *undoRun) printPlan(out io.Writer) error {
 	if n.Skip > 0 {
 		printField(w, "skipped", "%s whose lease has ended; --without-lease restores such keys", event.Count(int(n.Skip), "key"))
 	}
+	if n.Writes() > 0 && !u.reversible() {
+		printField(w, "note", "this cluster does not back up its changes, so the undo can't be undone")
+	}
 	if n.Writes()+n.Skip > 0 {
 		fmt.Fprintln(w)
 	}
@@ -145,20 +150,39 @@ func (u *undoRun) printResult() error {
 		fmt.Fprintln(w, "\nNothing was changed, because of --dry-run.")
 	case r.Before > 0:
 		fmt.Fprintf(w, "\nWrote %d of %s.\n", r.Written, event.Count(int(r.Plan.Writes()), "key"))
+		if r.Unknown {
+			fmt.Fprintln(w, "The outcome of one more transaction is unknown.")
+		}
 		for _, k := range r.Omitted {
 			fmt.Fprintf(w, "  not written: %s  (%s)\n", shortKey(append([]byte(k.Key), k.KeyBytes...)), k.Reason)
 		}
 		if more := r.OmittedCount - int64(len(r.Omitted)); more > 0 {
 			fmt.Fprintf(w, "  and %d more\n", more)
 		}
-		keys := "--all"
-		if !u.all {
-			keys = "--prefix " + shellWord(u.prefix)
-		}
-		printf(w, "To undo this undo: muster backup undo %s --at-revision %d\n",
-			strings.Join(append([]string{keys}, u.source.arguments()...), " "), r.Before)
+		u.printWayBack(w)
 	}
 	return w.Flush()
+}
+
+// reversible reports whether the cluster's backups will have the state before the undo.
+func (u *undoRun) reversible() bool {
+	return u.status.On && u.status.Settings.MaxLoss != backups.MaxLossOff
+}
+
+// printWayBack prints how to undo the undo.
+func (u *undoRun) printWayBack(w io.Writer) {
+	if !u.reversible() {
+		fmt.Fprintf(w, "Until a compaction, `muster get --rev %d` reads the keys as they were before this undo.\n", u.report.Before)
+		return
+	}
+	args := []string{"--all"}
+	if !u.all {
+		args = []string{"--prefix", shellWord(u.prefix)}
+	}
+	if u.source.name == u.status.Series { // the revision means nothing in the series of another cluster
+		args = append(args, u.source.arguments()...)
+	}
+	printf(w, "To undo this undo: muster backup undo %s --at-revision %d\n", strings.Join(args, " "), u.report.Before)
 }
 
 // writeJSON writes the report, and then the keys one at a time, because there may be millions.

@@ -153,7 +153,7 @@ func (v *verification) checkTarget(ctx context.Context, b *backupSource) error {
 		return nil
 	}
 	if gaps := len(v.Windows) - 1; gaps > 0 {
-		v.passed("the files cover %d periods; the moments in the %s between them can't be restored", gaps+1, event.Count(gaps, "gap"))
+		v.passed("the backups have %s, whose moments can't be restored", event.Count(gaps, "gap"))
 	}
 	restored, err := b.verify(ctx, archive.Moment{})
 	switch {

@@ -169,7 +169,7 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 			err = etcddata.Supersede(dir)
 		}
 		if err != nil {
-			return err
+			return explainBackupFile(err, args[0])
 		}
 		return out.print(r, func(w io.Writer) { printRestoration(w, r, node.Seeds) })
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -21,6 +22,16 @@ import (
 func isTarget(file string) bool {
 	info, err := os.Stat(file)
 	return strings.HasPrefix(file, "s3://") || file != "-" && err == nil && info.IsDir() && !etcddata.IsDirectory(file)
+}
+
+// explainBackupFile adds a hint to the error of a restore if file is one of the files of a series.
+func explainBackupFile(err error, file string) error {
+	abs, absErr := filepath.Abs(file)
+	if ext := filepath.Ext(file); absErr != nil || ext != ".full" && ext != ".changes" {
+		return err
+	}
+	series := filepath.Dir(filepath.Dir(abs))
+	return exit.WithHint(err, "If the file belongs to muster's backups, run: muster restore --from "+shellWord(series))
 }
 
 // restoredBackup is the result of `muster restore --from`.

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// relist lists the series again.
+func (b *backupSource) relist(ctx context.Context) error {
+	series, err := archive.ReadSeries(ctx, b.target, b.series.Name)
+	if err == nil {
+		b.series = series
+	}
+	return err
+}
+
+// newest returns the newest restore point, or the zero value if there is none.
+func (b *backupSource) newest() archive.Point {
+	if windows := b.series.Windows(); len(windows) > 0 {
+		return windows[len(windows)-1].Last
+	}
+	return archive.Point{}
+}
+
+// shipmentMargin is how much longer than the maximum loss a command waits for a shipment.
+const shipmentMargin = 20 * time.Second
+
+// awaitMoment waits until the moment is on the target, if the cluster is about to ship it. Without a moment,
+// it doesn't wait. If the moment doesn't arrive, the function that restores it says what the target has.
+func (b *backupSource) awaitMoment(ctx context.Context, s *session) error {
+	arrived := func() bool { p := b.newest(); return !p.Time.Before(b.moment.Time) && p.Revision >= b.moment.Revision }
+	if arrived() || time.Until(b.moment.Time) > time.Second {
+		return nil
+	}
+	st, err := s.backupStatus(ctx)
+	if err != nil || !st.On || st.Series != b.name {
+		return err
+	}
+	maxLoss, err := archive.ParseDuration(st.Settings.MaxLoss)
+	if err != nil { // changes are not shipped
+		return nil
+	}
+	printf(b.app.err, "That moment is not on the target yet; waiting for the next shipment, at most %v.\n", maxLoss+shipmentMargin)
+	pause := min(max(maxLoss/10, backupPollInterval), 5*time.Second)
+	for deadline := time.Now().Add(maxLoss + shipmentMargin); !arrived() && time.Now().Before(deadline); {
+		if err := wait.Sleep(ctx, pause); err != nil {
+			return err
+		}
+		if err := b.relist(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// read calls restore, which reads the series. A running cluster may delete a listed file meanwhile, so read
+// then lists the series again, and repeats the call.
+func (b *backupSource) read(ctx context.Context, restore func(archive.ReadOptions) error) error {
+	progress := b.app.newStepProgress()
+	opt := archive.ReadOptions{Keys: b.keys, Progress: func(percent int) { progress("reading the backup: %d %%", percent) }}
+	err := restore(opt)
+	for attempt := 1; attempt < 3 && errors.Is(err, fs.ErrNotExist) && b.relist(ctx) == nil; attempt++ {
+		err = restore(opt)
+	}
+	if errors.Is(err, archive.ErrNoKey) {
+		return exit.WithHint(err, "Give the file with its private key: --identity FILE, or "+identityVariable+".")
+	}
+	return err
+}
+
+// inScratch calls use with a new directory below --temp-dir, and removes the directory.
+func (b *backupSource) inScratch(use func(dir string) error) error {
+	dir, err := os.MkdirTemp(b.tempDir, "muster-backup-")
+	if err != nil {
+		return exit.WithHint(err, "--temp-dir names another place for temporary files.")
+	}
+	err = use(dir)
+	if err := os.RemoveAll(dir); err != nil {
+		printf(b.app.err, "warning: a copy of the data is left in %s: %v\n", dir, err)
+	}
+	return err
+}
+
+// extract writes the keys with a prefix, as they were at the moment, to a new directory below scratch.
+func (b *backupSource) extract(ctx context.Context, scratch string, prefix []byte) (dir string, point restorePoint, err error) {
+	var x archive.Extracted
+	err = b.read(ctx, func(opt archive.ReadOptions) (err error) {
+		if dir, err = os.MkdirTemp(scratch, "store-"); err == nil {
+			opt.Prefix = prefix
+			x, err = archive.Extract(ctx, b.target, b.series, b.moment, dir, opt)
+		}
+		return err
+	})
+	return dir, b.restorePoint(x), err
+}
+
+// restorePoint describes the state that a command has read from the backups.
+type restorePoint struct {
+	archive.Extracted
+	At time.Time `json:"at,omitzero"` // as --at was understood
+}
+
+// restorePoint completes x, and warns of the damaged files that it names.
+func (b *backupSource) restorePoint(x archive.Extracted) restorePoint {
+	for _, damage := range x.Skipped {
+		printf(b.app.err, "warning: %s; the state was restored from other files\n", damage)
+	}
+	x.Series = b.name
+	return restorePoint{x, b.moment.Time}
+}
+
+func (p restorePoint) print(w io.Writer) {
+	printField(w, "series", "%s", p.Series)
+	if !p.At.IsZero() {
+		printField(w, "time", "%s", withZones(p.At))
+	}
+	printField(w, "revision", "%d, the state of %s", p.Revision, withZones(p.Time.Local()))
+}
+
+// withZones returns a time in its own zone, and in UTC.
+func withZones(t time.Time) string {
+	const layout = "2006-01-02 15:04:05.999 MST"
+	if _, offset := t.Zone(); offset == 0 {
+		return t.UTC().Format(layout)
+	}
+	return fmt.Sprintf("%s (%s)", t.Format(layout), t.UTC().Format(layout))
+}
