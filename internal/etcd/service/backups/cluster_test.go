@@ -20,8 +20,11 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/target"
 	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/server"
 )
+
+func TestMain(m *testing.M) { os.Exit(testproc.RunTests(m)) }
 
 // patience is how long a test waits for something that must happen.
 const patience = 2 * time.Minute

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -25,6 +26,7 @@ import (
 type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // for a probeResponse
 	Work  bool          `json:"work,omitempty"`  // for a *Work
+	Clock bool          `json:"clock,omitempty"` // for a time.Time
 	List  bool          `json:"list,omitempty"`  // for a Listing
 	Files *filesRequest `json:"files,omitempty"` // for a page
 	File  *fileRequest  `json:"file,omitempty"`  // for a chunk
@@ -76,6 +78,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		if u := s.uploader.Load(); u != nil {
 			resp = u.work.Load()
 		}
+	case req.Clock:
+		resp = time.Now()
 	case req.List:
 		err = s.withTarget(ctx, func(t target.Target, name string) error {
 			series, err := archive.ReadSeries(ctx, t, name)

@@ -75,7 +75,7 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 	if err != nil {
 		return archive.Verified{}, err
 	}
-	defer os.RemoveAll(scratch)
+	defer func() { _ = os.RemoveAll(scratch) }() // the next start removes what is left
 	opt := archive.ReadOptions{Progress: u.progressOf("restoring a backup to verify it")}
 	v, err := archive.Verify(ctx, u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
 	if err == nil && (v.Position != at || v.Hash.Sum != want) {

@@ -1,0 +1,75 @@
+package backups
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// leftoverAge is the age after which the remains of an interrupted upload are deleted. A replaced uploader has
+// given up long before.
+const leftoverAge = 10 * time.Minute
+
+// expire deletes the files that the retention policy no longer needs. It is called only after a full backup was
+// verified, so a failed backup never causes a deletion.
+func (u *uploader) expire(ctx context.Context) error {
+	if err := u.scrub(ctx, false); err != nil { // a kept file that is damaged must not count
+		return err
+	}
+	verified := u.current().Verified
+	if err := u.checkClocks(ctx, verified.Time); err != nil {
+		return err
+	}
+	series, err := u.list(ctx)
+	if err != nil {
+		return err
+	}
+	expired := series.Expired(u.policy.keep, verified.Name, u.isDamaged)
+	// The files are forgotten first, or the next uploader would report them as missing.
+	err = u.update(ctx, func(e *edit) {
+		for _, f := range expired {
+			if !isEmpty(f) && !f.Time.After(e.Inventory.Time) {
+				e.Inventory.Files--
+			}
+			e.Damage = slices.DeleteFunc(e.Damage, func(d damage) bool { return d.Name == f.Name })
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, f := range expired {
+		delete(u.files, f.Name)
+	}
+	for _, f := range expired {
+		if err := u.target.Delete(ctx, f.Name); err != nil {
+			return err
+		}
+	}
+	return u.target.Clean(ctx, u.series, leftoverAge)
+}
+
+// maxClockLead is how far the time of a backup may be ahead of all other members' clocks.
+const maxClockLead = 10 * time.Minute
+
+// checkClocks returns an error if the time of a backup is in the future for all other members that respond.
+// Periods are counted back from that time, so a clock that is far ahead would make all older backups expire.
+func (u *uploader) checkClocks(ctx context.Context, taken time.Time) (err error) {
+	for _, m := range u.Node.Status().Members {
+		if m.ID == u.self.ID {
+			continue
+		}
+		asking, cancel := context.WithTimeout(ctx, u.ElectionTimeout)
+		now, askErr := ask[time.Time](asking, u.backups, m.ID, request{Clock: true})
+		cancel()
+		switch {
+		case askErr != nil:
+		case taken.Sub(now) <= maxClockLead:
+			return nil
+		default:
+			err = fmt.Errorf("a clock is wrong: the last backup is from %s, but %s says that it is %s",
+				formatTime(taken), m.Name, formatTime(now))
+		}
+	}
+	return err
+}
