@@ -232,7 +232,7 @@ type cutWriter struct {
 
 func (w *cutWriter) Write(p []byte) (int, error) {
 	n, err := w.ResponseWriter.Write(p[:min(len(p), w.left)])
-	if w.left -= n; n < len(p) {
+	if w.left -= n; err == nil && n < len(p) {
 		w.ResponseWriter.(http.Flusher).Flush()
 		w.cut()
 		panic(http.ErrAbortHandler)

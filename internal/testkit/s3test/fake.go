@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/xml"
 	"io"
-	"log"
 	"net"
 	"net/http"
 	"os"
@@ -104,11 +103,7 @@ func (f *Fake) listen() {
 	if f.tls != nil {
 		l = tls.NewListener(l, f.tls)
 	}
-	server := &http.Server{
-		Handler:           http.HandlerFunc(f.serve),
-		ReadHeaderTimeout: time.Minute,
-		ErrorLog:          log.New(io.Discard, "", 0),
-	}
+	server := &http.Server{Handler: http.HandlerFunc(f.serve)}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
