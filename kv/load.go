@@ -22,7 +22,7 @@ import (
 // Its memory use does not depend on the number of keys. Before the disk is completely full, Load
 // returns an error that wraps ENOSPC. After an error, dir is empty again.
 func Load(ctx context.Context, dir string, fill func(journal.Loader) error) error {
-	return loadWith(ctx, dir, bulk.Scratch{FileBytes: 16 << 20, MinFree: 32 << 20}, fill)
+	return loadWith(ctx, dir, bulk.Scratch{FileBytes: 8 << 20, MinFree: 32 << 20}, fill)
 }
 
 // loadWith is [Load] with the limits in scratch.
