@@ -34,6 +34,7 @@ type Tables struct {
 	options sstable.WriterOptions
 
 	writer *sstable.Writer // of the current table; nil: none
+	size   int             // of the current table before compression; the writer may hold that much in memory
 	paths  []string
 	starts [][]byte // the first key of each table in paths
 	cuts   [][]byte // the remaining starts of the tables that were ingested last
@@ -52,11 +53,12 @@ func (t *Tables) Set(key, value []byte) error {
 	for len(t.cuts) > 0 && bytes.Compare(t.cuts[0], key) <= 0 {
 		cut, t.cuts = true, t.cuts[1:]
 	}
-	if t.writer == nil || cut || key[0] != t.starts[len(t.starts)-1][0] || t.writer.Raw().EstimatedSize() >= uint64(t.scratch.FileBytes) {
+	if t.writer == nil || cut || key[0] != t.starts[len(t.starts)-1][0] || t.size >= t.scratch.FileBytes {
 		if err := t.startTable(key); err != nil {
 			return err
 		}
 	}
+	t.size += len(key) + len(value)
 	return t.writer.Set(key, value)
 }
 
@@ -72,7 +74,7 @@ func (t *Tables) startTable(first []byte) error {
 	if err != nil {
 		return err
 	}
-	t.writer = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.options)
+	t.writer, t.size = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.options), 0
 	t.paths, t.starts = append(t.paths, path), append(t.starts, bytes.Clone(first))
 	return nil
 }
