@@ -65,7 +65,7 @@ func (s Settings) parse() (p policy, err error) {
 	if err := cmp.Or(s.Config.Check(), archive.CheckRecipients(s.Recipients)); err != nil {
 		return p, err
 	}
-	if s.IsDirectory() && !filepath.IsAbs(s.Location) {
+	if s.IsDirectory() && !filepath.IsAbs(s.Directory()) {
 		return p, fmt.Errorf("the directory %q must be an absolute path, because every member uses it", s.Location)
 	}
 	if p.every, err = parseAtLeast("the time between full backups", s.Every, minEvery); err != nil {
