@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
@@ -31,14 +32,29 @@ func (b *backupSource) newest() archive.Point {
 	return archive.Point{}
 }
 
+// shipped reports whether the target has the moment, or changes after it. A later full backup is not enough,
+// because it can arrive before the changes that lead to it.
+func (b *backupSource) shipped() bool {
+	at := b.moment
+	if at.Time.IsZero() && at.Revision == 0 {
+		return true
+	}
+	reaches := func(t time.Time, revision int64) bool { return !t.Before(at.Time) && revision >= at.Revision }
+	contains := func(w archive.Window) bool {
+		begun := !w.First.Time.After(at.Time) || w.First.Revision <= at.Revision
+		return begun && reaches(w.Last.Time, w.Last.Revision)
+	}
+	return slices.ContainsFunc(b.series.Changes, func(f archive.File) bool { return reaches(f.Time, f.Revision) }) ||
+		slices.ContainsFunc(b.series.Windows(), contains)
+}
+
 // shipmentMargin is how much longer than the maximum loss a command waits for a shipment.
 const shipmentMargin = 20 * time.Second
 
 // awaitMoment waits until the moment is on the target, if the cluster is about to ship it. Without a moment,
 // it doesn't wait. If the moment doesn't arrive, the function that restores it says what the target has.
 func (b *backupSource) awaitMoment(ctx context.Context, s *session) error {
-	arrived := func() bool { p := b.newest(); return !p.Time.Before(b.moment.Time) && p.Revision >= b.moment.Revision }
-	if arrived() || time.Until(b.moment.Time) > time.Second {
+	if b.shipped() || time.Until(b.moment.Time) > time.Second {
 		return nil
 	}
 	st, err := s.backupStatus(ctx)
@@ -51,7 +67,7 @@ func (b *backupSource) awaitMoment(ctx context.Context, s *session) error {
 	}
 	printf(b.app.err, "That moment is not on the target yet; waiting for the next shipment, at most %v.\n", maxLoss+shipmentMargin)
 	pause := min(max(maxLoss/10, backupPollInterval), 5*time.Second)
-	for deadline := time.Now().Add(maxLoss + shipmentMargin); !arrived() && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(maxLoss + shipmentMargin); !b.shipped() && time.Now().Before(deadline); {
 		if err := wait.Sleep(ctx, pause); err != nil {
 			return err
 		}

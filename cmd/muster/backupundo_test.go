@@ -117,3 +117,15 @@ func TestOnlyYesAgrees(t *testing.T) {
 		t.Error("an interrupted question counts as yes")
 	}
 }
+
+// A full backup reaches the target before the changes that lead to it. That is no gap.
+func TestUndoWaitsForChangesThatAFullBackupHasOvertaken(t *testing.T) {
+	t.Parallel()
+	o, _ := backedUp(t, t.TempDir(), "--max-loss 2s")
+	o.try(exit.OK, "put /a 1")
+	undo := "backup undo --all --yes --at " + instant()
+	o.try(exit.OK, "del /a")
+	o.try(exit.OK, "backup now")
+	o.try(exit.OK, undo, "Wrote 1 of 1")
+	o.has("/a 1")
+}
