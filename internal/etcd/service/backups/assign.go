@@ -39,7 +39,9 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	members := a.Node.Status()
 	if st.Owner != ownerOf(members) {
 		return a.update(ctx, func(e *edit) error {
-			e.startSeries(newSeriesName(members), members)
+			if e.Epoch == st.Epoch {
+				e.startSeries(newSeriesName(members), members)
+			}
 			return nil
 		})
 	}
@@ -48,11 +50,11 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 		a.uploader, a.lastSeen = st.Uploader, time.Now()
 	}
 	gone := !exists || time.Since(a.lastSeen) > a.ElectionTimeout
-	failing := st.hasFailed(taskOpen, taskShip, taskFull)
+	failing := st.uploaderFails()
 	local := a.backups.uploader.Load()
 	idleLeader := st.Uploader == members.Self.ID && (local == nil || local.work.Load() == nil)
 	if !gone && !failing && !idleLeader {
-		if st.Uploader != members.Self.ID && st.Verified != nil && a.search.over() {
+		if st.Uploader != members.Self.ID && st.Verified != nil && len(st.Failures) == 0 && a.search.over() {
 			a.search = backoff{}
 		}
 		return nil

@@ -74,7 +74,7 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 
 // set switches backups on with the given settings.
 func (r *record) set(settings Settings, series string, members *cluster.Status) {
-	if series != r.Series || settings.Location != r.Settings.Location {
+	if series != r.Series || settings.Location != r.Settings.Location || settings.Endpoint != r.Settings.Endpoint {
 		r.startSeries(series, members)
 	}
 	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
@@ -89,7 +89,7 @@ func (r *record) set(settings Settings, series string, members *cluster.Status) 
 		r.Epoch++
 	}
 	if settings.MaxLoss == MaxLossOff {
-		r.Shipped, r.Gap = nil, nil
+		r.Shipped, r.Gap, r.ChainStart = nil, nil, 0
 		delete(r.Failures, taskShip)
 	}
 	r.On, r.Settings = true, settings

@@ -13,11 +13,10 @@ const leftoverAge = 10 * time.Minute
 
 // expire deletes the files that the retention policy no longer needs. It is called only after a full backup was
 // verified, so a failed backup never causes a deletion.
-func (u *uploader) expire(ctx context.Context) error {
+func (u *uploader) expire(ctx context.Context, verified *full) error {
 	if err := u.scrub(ctx, false); err != nil { // a kept file that is damaged must not count
 		return err
 	}
-	verified := u.current().Verified
 	if err := u.checkClocks(ctx, verified.Time); err != nil {
 		return err
 	}
@@ -32,21 +31,29 @@ func (u *uploader) expire(ctx context.Context) error {
 			if !isEmpty(f) && !f.Time.After(e.Inventory.Time) {
 				e.Inventory.Files--
 			}
-			e.Damage = slices.DeleteFunc(e.Damage, func(d damage) bool { return d.Name == f.Name })
 		}
 	})
 	if err != nil {
 		return err
 	}
 	for _, f := range expired {
-		delete(u.files, f.Name)
-	}
-	for _, f := range expired {
-		if err := u.target.Delete(ctx, f.Name); err != nil {
+		if err := u.deleteFile(ctx, f.Name); err != nil {
 			return err
 		}
 	}
 	return u.target.Clean(ctx, u.series, leftoverAge)
+}
+
+// deleteFile deletes a file, and then the report of its damage. In the other order, a file that can't be deleted
+// would be reported again and again, and each report would start a full backup.
+func (u *uploader) deleteFile(ctx context.Context, name string) error {
+	delete(u.files, name) // the file may be gone even after an error
+	if err := u.target.Delete(ctx, name); err != nil || !u.current().isDamaged(name) {
+		return err
+	}
+	return u.update(ctx, func(e *edit) {
+		e.Damage = slices.DeleteFunc(e.Damage, func(d damage) bool { return d.Name == name })
+	})
 }
 
 // maxClockLead is how far the time of a backup may be ahead of all other members' clocks.

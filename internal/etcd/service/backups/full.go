@@ -19,9 +19,14 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	if err := u.readIndex(ctx); err != nil {
 		return err
 	}
+	_ = u.target.Clean(ctx, u.series, leftoverAge) // the remains may fill the target; expire reports an error
+	if err := u.learnMarkers(ctx); err != nil {
+		return err
+	}
 	var taken full
 	err := u.view(ctx, func(ctx context.Context, v journal.View, r *record) error {
 		now := time.Now()
+		u.hurry.Store(true)
 		st, err := v.State()
 		if err != nil {
 			return err
@@ -62,9 +67,7 @@ type memberHash struct {
 // askForHash starts a survey. It must start before the upload, because a compaction changes the hash.
 func (u *uploader) askForHash(ctx context.Context, at kv.KeysHash) *hashSurvey {
 	members := u.Node.Status()
-	others := slices.DeleteFunc(slices.Clone(members.Members), func(m cluster.MemberStatus) bool {
-		return m.ID == u.self.ID || !m.Connected && m.ID != members.Leader && m.Err != ""
-	})
+	others := reachableOthers(members)
 	if i := slices.IndexFunc(others, func(m cluster.MemberStatus) bool { return m.ID == members.Leader }); i >= 0 {
 		others[i], others[len(others)-1] = others[len(others)-1], others[i]
 	}
@@ -85,6 +88,13 @@ func (u *uploader) askForHash(ctx context.Context, at kv.KeysHash) *hashSurvey {
 		}
 	})
 	return h
+}
+
+// reachableOthers returns the other members, except those to which this member has failed to connect.
+func reachableOthers(members *cluster.Status) []cluster.MemberStatus {
+	return slices.DeleteFunc(slices.Clone(members.Members), func(m cluster.MemberStatus) bool {
+		return m.ID == members.Self.ID || !m.Connected && m.ID != members.Leader && m.Err != ""
+	})
 }
 
 // confirm returns the name of a member that has the given hash, or "" if none responds within the timeout.

@@ -93,6 +93,35 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	return resp, nil
 }
 
+// learnMarkers probes the members whose marker is unknown, because they are new or because the settings come
+// from the configuration. Their markers show whether the target is shared.
+func (u *uploader) learnMarkers(ctx context.Context) error {
+	st := u.current()
+	unknown := slices.DeleteFunc(reachableOthers(u.Node.Status()), func(m cluster.MemberStatus) bool {
+		return st.Markers[m.ID] != ""
+	})
+	if len(unknown) == 0 {
+		return nil
+	}
+	req := probeRequest{Target: u.policy.Config, Series: u.series, Create: st.mayCreate(unknown[0].ID)}
+	probes := u.probeAll(ctx, req, unknown)
+	return u.update(ctx, func(e *edit) {
+		for _, p := range probes {
+			if p.ok() {
+				e.setMarker(p.member.ID, p.Marker)
+			}
+		}
+	})
+}
+
+// setMarker records the marker that a member has read.
+func (r *record) setMarker(id cluster.NodeID, marker string) {
+	if r.Markers == nil {
+		r.Markers = map[cluster.NodeID]string{}
+	}
+	r.Markers[id] = marker
+}
+
 // isShared reports whether all members that have seen the target have seen the same one.
 func isShared(markers map[cluster.NodeID]string) bool {
 	return len(slices.Compact(slices.Collect(maps.Values(markers)))) <= 1

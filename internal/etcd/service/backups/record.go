@@ -48,6 +48,9 @@ type progress struct {
 
 	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
 	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
+	// ChainStart is the position from which all changes up to Shipped were shipped. Only a full backup at
+	// or after this position can be combined with them.
+	ChainStart uint64 `json:"chain_start,omitempty"`
 
 	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet
 	Verified *full `json:"verified,omitempty"` // the newest verified full backup
@@ -69,7 +72,6 @@ type point struct {
 type gap struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
-	Seq  uint64    `json:"seq"` // a full backup at this position or later ends the gap
 }
 
 // full describes a full backup.
@@ -97,14 +99,21 @@ const (
 // tasks lists all tasks, the most important first.
 var tasks = []task{taskOpen, taskShip, taskFull, taskVerify, taskScrub, taskExpire}
 
-// hasFailed reports whether the last attempt of one of the given tasks has failed.
-func (r *record) hasFailed(tasks ...task) bool {
-	return slices.ContainsFunc(tasks, func(t task) bool { return r.Failures[t] != failure{} })
+// hasFailed reports whether the last attempt of a task has failed.
+func (r *record) hasFailed(t task) bool { return r.Failures[t] != failure{} }
+
+// uploaderFails reports whether the current uploader has failed to write to the target. Failures of earlier
+// uploaders don't count: they remain until the task succeeds, and a full backup may take long.
+func (r *record) uploaderFails() bool {
+	return slices.ContainsFunc([]task{taskOpen, taskShip, taskFull}, func(t task) bool {
+		return r.hasFailed(t) && r.Failures[t].Epoch == r.Epoch
+	})
 }
 
 // failure is the last error of a task.
 type failure struct {
 	Member string `json:"member"`
+	Epoch  uint64 `json:"epoch"`
 	Error  string `json:"error"`
 }
 
@@ -118,7 +127,7 @@ func (r *record) newest() *full {
 
 // endsGap reports whether the full backup f, which may be nil, was taken after the last gap.
 func (r *record) endsGap(f *full) bool {
-	return f != nil && (r.Gap == nil || f.Position.Seq >= r.Gap.Seq)
+	return f != nil && f.Position.Seq >= r.ChainStart
 }
 
 // nextFull returns when the next full backup is due. That is now or earlier if it is needed at once.
@@ -147,11 +156,6 @@ func ownerOf(st *cluster.Status) string { return fmt.Sprintf("%s/%d", st.Cluster
 
 func newSeriesName(st *cluster.Status) string {
 	return archive.SeriesName(st.Cluster, st.ClusterID.String())
-}
-
-// isDamaged reports whether the file with this name is listed as damaged or missing.
-func (r *record) isDamaged(name string) bool {
-	return slices.ContainsFunc(r.Damage, func(d damage) bool { return d.Name == name })
 }
 
 // end records the result of the requests up to number n, unless they have ended.

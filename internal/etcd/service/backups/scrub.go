@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
@@ -12,47 +11,6 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/archive"
 )
-
-// damage is a report of damaged or missing files.
-type damage struct {
-	Name      string    `json:"name,omitempty"` // empty if it is not known, or for many files
-	Tag       string    `json:"tag,omitempty"`  // of the damaged file; empty if it is missing
-	Text      string    `json:"text"`
-	Found     time.Time `json:"found"`
-	Dismissed bool      `json:"dismissed,omitempty"`
-}
-
-// maxDamage bounds the number of reports in the record.
-const maxDamage = 16
-
-// addDamage adds or replaces a report. The damage may be in the way of newer restore points, so a full backup is due.
-func (r *record) addDamage(d damage) {
-	if r.Uploaded != nil && r.Uploaded.Name == d.Name {
-		r.Uploaded = nil
-	}
-	r.FullDue = true
-	if len(r.Damage) >= maxDamage && !r.isDamaged(d.Name) {
-		d = damage{Text: "more files are damaged or missing, such as this one: " + d.Text, Found: d.Found}
-	}
-	r.Damage = append(slices.DeleteFunc(r.Damage, func(old damage) bool { return old.Name == d.Name }), d)
-}
-
-// openDamage returns the reports that no operator has dismissed.
-func (r *record) openDamage() (open []damage) {
-	for _, d := range r.Damage {
-		if !d.Dismissed {
-			open = append(open, d)
-		}
-	}
-	return open
-}
-
-// inventory is what the last scrub has found on the target. With it, the next uploader notices missing files too.
-type inventory struct {
-	Time  time.Time `json:"time"`
-	Files int       `json:"files"` // number of files up to Time, except empty ones
-	Seq   uint64    `json:"seq"`   // the changes after this position were not looked for yet
-}
 
 // knownFile is a file that this uploader has seen on the target.
 type knownFile struct {
@@ -76,20 +34,14 @@ func (u *uploader) scrubInterval() time.Duration {
 // others those that are due, or all.
 func (u *uploader) scrub(ctx context.Context, all bool) error {
 	before, began := u.current(), time.Now()
-	series, err := u.list(ctx)
+	series, err := u.listExpecting(ctx, func(s *archive.Series) bool { return len(u.findMissing(before, s)) == 0 })
 	if err != nil {
 		return err
 	}
 	if st := u.current(); st.Marker != before.Marker {
 		before = st
 	}
-	listed := map[string]archive.File{}
-	for _, f := range slices.Concat(series.Fulls, series.Changes) {
-		if !isEmpty(f) {
-			listed[f.Name] = f
-		}
-	}
-	found := u.findMissing(before, series, listed)
+	listed, found := filesByName(series), u.findMissing(before, series)
 	repaired := map[string]bool{}
 	due := u.dueFiles(before, listed, all)
 	progress := func(int) {}
@@ -111,13 +63,16 @@ func (u *uploader) scrub(ctx context.Context, all bool) error {
 	}
 	err = u.update(ctx, func(e *edit) {
 		e.Damage = slices.DeleteFunc(e.Damage, func(d damage) bool {
+			if repaired[d.Name] || d.Wanted != (wanted{}) && d.Wanted.isIn(series) {
+				return true
+			}
 			_, exists := listed[d.Name] // a damaged file is reported until it expires
-			return repaired[d.Name] || !exists && began.Sub(d.Found) > max(u.policy.keep.Window, time.Hour)
+			return !exists && began.Sub(d.Found) > max(u.policy.keep.Window, time.Hour)
 		})
 		for _, d := range found {
 			e.addDamage(d)
 		}
-		e.Inventory.Time, e.Inventory.Files = began, countFiles(listed, began)
+		e.Inventory.Time, e.Inventory.Files = began, countFiles(series, began)
 		if before.Shipped != nil {
 			e.Inventory.Seq = max(e.Inventory.Seq, before.Shipped.Position.Seq)
 		}
@@ -136,45 +91,6 @@ func (u *uploader) scrub(ctx context.Context, all bool) error {
 	maps.DeleteFunc(u.files, func(name string, _ *knownFile) bool { return listed[name].Name == "" })
 	u.scrubbed = time.Now()
 	return nil
-}
-
-func countFiles(listed map[string]archive.File, upTo time.Time) (n int) {
-	for _, f := range listed {
-		if !f.Time.After(upTo) {
-			n++
-		}
-	}
-	return n
-}
-
-// findMissing returns reports of files that should be in the listing. st is the record from before the listing.
-func (u *uploader) findMissing(st *state, series *archive.Series, listed map[string]archive.File) (found []damage) {
-	expected, vanished := slices.Collect(maps.Keys(u.files)), 0
-	if st.Verified != nil && !st.FullDue && st.Uploaded == nil && u.files[st.Verified.Name] == nil {
-		expected = append(expected, st.Verified.Name)
-	}
-	slices.Sort(expected)
-	for _, name := range slices.Backward(expected) {
-		if _, exists := listed[name]; exists {
-			continue
-		}
-		if vanished++; !u.isDamaged(name) {
-			found = append(found, damage{Name: name, Text: name + " is missing", Found: time.Now()})
-		}
-	}
-	if n := st.Inventory.Files - countFiles(listed, st.Inventory.Time); n > vanished {
-		found = append(found, damage{Text: fmt.Sprintf("%d of the files from before %s are missing", n, formatTime(st.Inventory.Time)), Found: time.Now()})
-	}
-	reached := st.Inventory.Seq
-	for _, f := range series.Changes {
-		if f.From.Seq <= reached {
-			reached = max(reached, f.To.Seq)
-		}
-	}
-	if st.Shipped != nil && reached < st.Shipped.Position.Seq {
-		found = append(found, damage{Text: "files with changes from before " + formatTime(st.Shipped.Time) + " are missing", Found: time.Now()})
-	}
-	return found
 }
 
 // These set how fast unchanged files are read again: all of them within a day, and a small target sooner.

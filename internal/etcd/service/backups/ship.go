@@ -2,6 +2,7 @@ package backups
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/internal/etcd/archive"
@@ -68,20 +69,41 @@ func (s *shipper) ship(ctx context.Context) error {
 		return quorumErr
 	}
 	return s.update(ctx, func(e *edit) {
-		switch {
-		case e.Shipped == nil:
-			e.Inventory.Seq = file.From.Seq
-			e.FullDue = e.FullDue || e.newest() != nil && e.newest().Position.Seq < file.From.Seq
-		case e.Shipped.Position != file.From:
-			e.Inventory.Seq = file.From.Seq
-			from := e.Shipped.Time
-			if e.Gap != nil && !e.endsGap(e.newest()) {
-				from = e.Gap.From
-			}
-			e.Gap = &gap{From: from, To: file.Time, Seq: file.From.Seq}
-		}
-		e.Shipped, e.trim = &point{Position: file.To, Revision: file.Revision, Time: file.Time}, file.To.Seq
+		e.addShipped(file)
+		e.trim = file.To.Seq
 	})
+}
+
+// addShipped records that a file of changes is on the target. The file may overlap the previous one, if the
+// record was updated only after its proposal had timed out.
+func (r *record) addShipped(file archive.File) {
+	if r.Shipped == nil || r.Shipped.Position.Seq < file.From.Seq {
+		if r.Shipped != nil {
+			from := r.Shipped.Time
+			if r.Gap != nil && !r.endsGap(r.newest()) { // no full backup lies between the two gaps
+				from = r.Gap.From
+			}
+			r.Gap = &gap{From: from, To: file.Time}
+		}
+		r.ChainStart, r.Inventory.Seq = file.From.Seq, file.From.Seq
+	}
+	r.Shipped = &point{Position: file.To, Revision: file.Revision, Time: file.Time}
+}
+
+// awaitShipped waits until the changes up to a position are on the target, or until shipping fails.
+func (u *uploader) awaitShipped(ctx context.Context, at journal.Position) error {
+	for {
+		st := u.current()
+		if st.Shipped != nil && st.Shipped.Position.Seq >= at.Seq {
+			return nil
+		}
+		if f, failed := st.Failures[taskShip]; failed {
+			return fmt.Errorf("%s can't %s: %s", f.Member, taskShip, f.Error)
+		}
+		if !u.poll(ctx) {
+			return ctx.Err()
+		}
+	}
 }
 
 // isEmpty reports whether f is a file of changes that has none.

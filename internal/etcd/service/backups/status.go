@@ -38,7 +38,7 @@ func (s *backups) status(ctx context.Context) Status {
 		return out
 	}
 	out.NextFull = st.nextFull(st.policy.every, now)
-	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.Verified != nil && !st.isDamaged(st.Verified.Name)
+	out.OK = quorumErr == nil && len(out.Problems) == 0 && st.endsGap(st.Verified) && !st.isDamaged(st.Verified.Name)
 	if !isShared(st.Markers) {
 		out.Notes = append(out.Notes, notShared)
 	}

@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // uploader does the work of the uploading member during one epoch of the record.
@@ -69,26 +71,28 @@ func (u *uploader) run(ctx context.Context) {
 func (u *uploader) maintain(ctx context.Context) {
 	var fullRetry, verifyRetry, scrubRetry, expireRetry backoff
 	var expiredFor string // the verified backup after which files were last expired
-	var seenJob uint64
+	var requests uint64   // for jobs of both kinds
 	for u.poll(ctx) {
 		st, now := u.current(), time.Now()
-		if st.NowJob.Requested != seenJob { // an operator doesn't wait for the end of a pause
-			seenJob, fullRetry.until, verifyRetry.until = st.NowJob.Requested, now, now
+		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // an operator's request ends the pauses
+			requests, fullRetry.until, verifyRetry.until = n, now, now
 		}
 		switch {
 		case st.Epoch != u.epoch:
 		case st.Uploaded != nil && verifyRetry.over():
-			if errors.Is(u.attempt(ctx, taskVerify, &verifyRetry, u.verifyUploaded), archive.ErrDamaged) {
+			verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *st.Uploaded) }
+			if errors.Is(u.attempt(ctx, taskVerify, &verifyRetry, verify), archive.ErrDamaged) {
 				fullRetry.until = verifyRetry.until // the target may damage every file
 			}
 		case st.Verified != nil && st.Verified.Name != expiredFor && st.Uploaded == nil && expireRetry.over():
-			if u.attempt(ctx, taskExpire, &expireRetry, u.expire) == nil {
+			expire := func(ctx context.Context) error { return u.expire(ctx, st.Verified) }
+			if u.attempt(ctx, taskExpire, &expireRetry, expire) == nil {
 				expiredFor = st.Verified.Name
 			}
 		case (now.Sub(u.scrubbed) >= u.scrubInterval() || st.hasFailed(taskScrub)) && scrubRetry.over():
 			_ = u.attempt(ctx, taskScrub, &scrubRetry, func(ctx context.Context) error { return u.scrub(ctx, false) })
-		case st.VerifyJob.Requested > st.VerifyJob.Done && st.Verified != nil && !st.FullDue:
-			u.verifyOnRequest(ctx, st.VerifyJob.Requested)
+		case st.VerifyJob.Requested > st.VerifyJob.Done && st.endsGap(st.Verified) && !st.FullDue:
+			u.verifyOnRequest(ctx, st)
 		case !st.nextFull(u.policy.every, now).After(now) && fullRetry.over():
 			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
 		}
@@ -103,7 +107,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 	if ctx.Err() != nil || errors.Is(err, errReplaced) {
 		return errReplaced
 	}
-	failedBefore := before.hasFailed(t)
+	failedBefore := u.current().hasFailed(t)
 	if err == nil {
 		*retry = backoff{}
 		if !failedBefore {
@@ -112,10 +116,13 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 		u.Log.Info("backups work again", "task", string(t))
 		return u.update(ctx, func(e *edit) { delete(e.Failures, t) })
 	}
-	if t == taskShip || t == taskOpen {
+	switch took := time.Since(began); {
+	case t == taskShip || t == taskOpen:
 		retry.failed(pollWhileOn, max(u.policy.maxLoss/4, time.Second))
-	} else { // an attempt may be expensive
-		retry.failed(max(time.Second, time.Since(began)), max(min(u.policy.every, 30*time.Second), time.Since(began)))
+	case errors.Is(err, archive.ErrDamaged): // each attempt leaves another damaged backup on the target
+		retry.failed(max(time.Second, took), max(u.policy.every, took))
+	default: // an attempt may be expensive
+		retry.failed(max(time.Second, took), max(min(u.policy.every, 30*time.Second), took))
 	}
 	if !failedBefore {
 		u.Log.Warn("a backup has failed and will be retried", "task", string(t), "err", err)
@@ -124,7 +131,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 		if e.Failures == nil {
 			e.Failures = map[task]failure{}
 		}
-		e.Failures[t] = failure{Member: u.self.Name, Error: errorText(err)}
+		e.Failures[t] = failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)}
 		if t == taskOpen || t == taskFull || t == taskVerify {
 			e.NowJob.end(before.NowJob.Requested, "", err)
 			e.VerifyJob.end(before.VerifyJob.Requested, "", fmt.Errorf("%s can't %s: %w", u.self.Name, t, err))
@@ -214,6 +221,22 @@ func (u *uploader) list(ctx context.Context) (*archive.Series, error) {
 	return nil, errReplaced
 }
 
+// listExpecting is like list. If expected returns false for the result, it lists once more after a pause,
+// because a listing may lag behind the writes, for example on a network file system.
+func (u *uploader) listExpecting(ctx context.Context, expected func(*archive.Series) bool) (*archive.Series, error) {
+	series, err := u.list(ctx)
+	if err != nil || expected(series) {
+		return series, err
+	}
+	if err := wait.Sleep(ctx, min(maxListingLag, u.policy.every, cmp.Or(u.policy.maxLoss, maxListingLag))); err != nil {
+		return nil, err
+	}
+	return u.list(ctx)
+}
+
+// maxListingLag is how long a new file may be absent from a listing before it counts as missing.
+const maxListingLag = 5 * time.Second
+
 // findForeign returns the name of a file that holds a state which this cluster never had, or "". There are such
 // files if the members' disks were copied or put back, and the other copy has written more.
 func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (name string, err error) {
@@ -255,9 +278,6 @@ func (u *uploader) checkMarker(ctx context.Context) error {
 	members := u.Node.Status()
 	return u.update(ctx, func(e *edit) {
 		old := e.Markers[u.self.ID]
-		if e.Markers == nil {
-			e.Markers = map[cluster.NodeID]string{}
-		}
 		maps.DeleteFunc(e.Markers, func(id cluster.NodeID, _ string) bool {
 			_, exists := members.Member(id)
 			return !exists
@@ -267,10 +287,10 @@ func (u *uploader) checkMarker(ctx context.Context) error {
 				e.Markers[id] = marker
 			}
 		}
-		e.Markers[u.self.ID] = marker
+		e.setMarker(u.self.ID, marker)
 		// If this member has seen the last marker itself, then that was deleted. The scrub finds what else is missing.
 		if marker != e.Marker && (old == "" || old != e.Marker) {
-			e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Seq: e.journal.Start.Seq}
+			e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: time.Now(), Seq: e.journal.Start.Seq}
 		}
 		e.Marker = marker
 	})

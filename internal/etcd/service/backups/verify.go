@@ -15,15 +15,16 @@ import (
 	"github.com/musterhq/muster/internal/etcd/journal"
 )
 
-// verifyUploaded verifies the full backup that was uploaded last. If it is damaged, another one is due.
-func (u *uploader) verifyUploaded(ctx context.Context) error {
-	f, began := *u.current().Uploaded, time.Now()
-	series, err := u.list(ctx)
+// verifyUploaded verifies f, the full backup that was uploaded last. If it is damaged, another one is due.
+func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
+	began := time.Now()
+	isUploaded := func(listed archive.File) bool { return listed.Name == f.Name }
+	series, err := u.listExpecting(ctx, func(s *archive.Series) bool { return slices.ContainsFunc(s.Fulls, isUploaded) })
 	if err != nil {
 		return err
 	}
-	file := archive.File{}
-	if i := slices.IndexFunc(series.Fulls, func(listed archive.File) bool { return listed.Name == f.Name }); i >= 0 {
+	var file archive.File
+	if i := slices.IndexFunc(series.Fulls, isUploaded); i >= 0 {
 		file = series.Fulls[i]
 		f.Checked, err = u.verifyFull(ctx, &f, file)
 	} else {
@@ -39,6 +40,11 @@ func (u *uploader) verifyUploaded(ctx context.Context) error {
 	}
 	u.files[file.Name] = &knownFile{File: file, read: time.Now()}
 	f.Took += time.Since(began)
+	if u.policy.maxLoss > 0 { // the target shows a gap before the backup until the changes up to it are shipped
+		shipping, cancel := context.WithTimeout(ctx, u.policy.maxLoss)
+		defer cancel()
+		_ = u.awaitShipped(shipping, f.Position) // the shipper reports its own failures
+	}
 	u.Log.Info("took and verified a full backup", "file", f.Name, "revision", f.Revision, "bytes", f.Bytes, "took", f.Took)
 	return u.update(ctx, func(e *edit) {
 		e.Uploaded, e.Verified = nil, &f
@@ -85,12 +91,12 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 	return v, err
 }
 
-// verifyOnRequest runs the job of `muster backup verify` for the requests up to number n.
-func (u *uploader) verifyOnRequest(ctx context.Context, n uint64) {
+// verifyOnRequest runs the job of `muster backup verify` for all requests in st.
+func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 	var result string
 	err := u.scrub(ctx, true)
 	if err == nil {
-		result, err = u.verifyNewest(ctx)
+		result, err = u.verifyNewest(ctx, st.Verified)
 		result = fmt.Sprintf("%s has read all %d files back and compared them with their checksums. %s", u.self.Name, len(u.files), result)
 	}
 	if ctx.Err() != nil || errors.Is(err, errReplaced) {
@@ -103,13 +109,12 @@ func (u *uploader) verifyOnRequest(ctx context.Context, n uint64) {
 		if open := e.openDamage(); len(open) > 0 {
 			err = errors.New(open[0].Text)
 		}
-		e.VerifyJob.end(n, result, err)
+		e.VerifyJob.end(st.VerifyJob.Requested, result, err)
 	})
 }
 
 // verifyNewest restores the cluster's current state from the target, and returns what was checked.
-func (u *uploader) verifyNewest(ctx context.Context) (string, error) {
-	newest := u.current().Verified
+func (u *uploader) verifyNewest(ctx context.Context, newest *full) (string, error) {
 	if len(u.policy.Recipients) > 0 || newest.Summary.Encrypted {
 		return "Nothing was restored, because the members can't decrypt backups: `muster backup verify --identity KEYFILE` does that.", nil
 	}
@@ -120,7 +125,9 @@ func (u *uploader) verifyNewest(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	series, err := u.list(ctx)
+	series, err := u.listExpecting(ctx, func(s *archive.Series) bool {
+		return at == newest.Position || lastReached(s, newest.Position.Seq) >= at.Seq
+	})
 	if err != nil {
 		return "", err
 	}
@@ -146,15 +153,9 @@ func (u *uploader) hashAndShip(ctx context.Context) (at journal.Position, hash u
 		hash, err = v.Versions(ctx, func(etcdsnap.Change) error { return nil }, u.progressOf("computing the cluster's hash"))
 		return err
 	})
-	u.progressOf("shipping the pending changes")
-	for err == nil && u.poll(ctx) {
-		st := u.current()
-		if st.Shipped != nil && st.Shipped.Position.Seq >= at.Seq {
-			return at, hash, nil
-		}
-		if f, failed := st.Failures[taskShip]; failed {
-			err = fmt.Errorf("%s can't %s: %s", f.Member, taskShip, f.Error)
-		}
+	if err != nil {
+		return at, 0, err
 	}
-	return at, 0, errors.Join(err, ctx.Err())
+	u.progressOf("shipping the pending changes")
+	return at, hash, u.awaitShipped(ctx, at)
 }

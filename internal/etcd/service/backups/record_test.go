@@ -1,0 +1,130 @@
+package backups
+
+import (
+	"context"
+	"encoding/json"
+	"io/fs"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/kv"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// memoryCluster is the node and the journal of member 1. It applies proposals at once, and the other
+// members pass every probe.
+type memoryCluster struct {
+	otherMembers
+	journal.Store
+	state journal.State
+}
+
+func (c *memoryCluster) State() *journal.State { return new(c.state) }
+
+func (*memoryCluster) Encode(c journal.Command) ([]byte, error) { return c.Record, nil }
+
+func (*memoryCluster) Ask(context.Context, cluster.NodeID, []byte) ([]byte, error) {
+	return json.Marshal(probeResponse{Marker: "shared"})
+}
+
+func (c *memoryCluster) Propose(_ context.Context, record []byte) (statemachine.Result, error) {
+	c.state.Record = record
+	c.state.Version++
+	return kv.Reply{}, nil
+}
+
+// serviceInMemory returns the service of a memoryCluster in which backups are on and member 2 uploads.
+func serviceInMemory(t *testing.T) *backups {
+	c := &memoryCluster{}
+	s := &backups{journal: c, Member: &service.Member{
+		Node: c, Log: slog.New(slog.DiscardHandler), RequestTimeout: time.Hour, ElectionTimeout: time.Hour,
+	}}
+	err := s.update(t.Context(), func(e *edit) error {
+		e.set(Settings{Config: target.Config{Location: t.TempDir()}}, "series", c.Status())
+		e.Uploader = 2
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// A full backup may take longer than any pause between two replacements, and would never end.
+func TestUploaderIsNotReplacedForTheFailureOfItsPredecessor(t *testing.T) {
+	s := serviceInMemory(t)
+	_ = newUploader(s, s.current()).attempt(t.Context(), taskFull, &backoff{}, func(context.Context) error { return errMigrating })
+	for range 2 {
+		a := assigner{backups: s} // without a pause
+		if err := a.step(t.Context(), s.current()); err != nil || s.current().Uploader != 3 {
+			t.Fatalf("member %v uploads (%v), want member 3", s.current().Uploader, err)
+		}
+	}
+}
+
+// A member that restarts may apply the report of its last failure only while it opens the target.
+func TestSuccessEndsAFailureThatWasAppliedMeanwhile(t *testing.T) {
+	s := serviceInMemory(t)
+	u := newUploader(s, s.current())
+	err := u.attempt(t.Context(), taskOpen, &backoff{}, func(ctx context.Context) error {
+		return u.update(ctx, func(e *edit) { e.Failures = map[task]failure{taskOpen: {Error: "gone"}} })
+	})
+	if failures := s.current().Failures; err != nil || len(failures) > 0 {
+		t.Errorf("failures %v, error %v", failures, err)
+	}
+}
+
+func TestBucketOnAnotherServerIsAnotherTarget(t *testing.T) {
+	r, members := record{}, otherMembers{}.Status()
+	r.set(Settings{Config: target.Config{Location: "s3://bucket", Endpoint: "old.example"}}, "series", members)
+	r.Verified = &full{}
+	r.set(Settings{Config: target.Config{Location: "s3://bucket", Endpoint: "new.example"}}, "series", members)
+	if r.Verified != nil {
+		t.Error("the backup on the old server still counts")
+	}
+}
+
+func TestGapsBetweenShippedFiles(t *testing.T) {
+	for name, tt := range map[string]struct {
+		files        [][2]uint64 // the full backup is at position 2
+		gap, fullDue bool
+	}{
+		"adjacent files":                     {[][2]uint64{{1, 3}, {3, 5}}, false, false},
+		"overlap after a proposal timed out": {[][2]uint64{{1, 3}, {3, 5}, {3, 6}}, false, false},
+		"dropped changes":                    {[][2]uint64{{1, 3}, {4, 5}}, true, true},
+		"first file begins after the backup": {[][2]uint64{{3, 5}}, false, true},
+	} {
+		var r record
+		for _, f := range tt.files {
+			r.addShipped(archive.File{From: journal.Position{Seq: f[0]}, To: journal.Position{Seq: f[1]}})
+		}
+		now := time.Now()
+		r.Verified = &full{Full: Full{Time: now}, Position: journal.Position{Seq: 2}} // its upload has ended last
+		if due := !r.nextFull(time.Hour, now).After(now); (r.Gap != nil) != tt.gap || due != tt.fullDue {
+			t.Errorf("%s: gap %v, full backup due: %t", name, r.Gap, due)
+		}
+	}
+}
+
+// undeletable is a target that refuses to delete files.
+type undeletable struct{ target.Target }
+
+func (undeletable) Delete(context.Context, string) error { return fs.ErrPermission }
+
+func TestDamagedFileThatCannotBeDeletedStaysReported(t *testing.T) {
+	s := serviceInMemory(t)
+	u := newUploader(s, s.current())
+	u.target = undeletable{}
+	if err := u.update(t.Context(), func(e *edit) { e.addDamage(damage{Name: "old"}) }); err != nil {
+		t.Fatal(err)
+	}
+	if err := u.deleteFile(t.Context(), "old"); err == nil || !u.isDamaged("old") {
+		t.Errorf("error %v, reports %v", err, s.current().Damage)
+	}
+}
