@@ -125,10 +125,13 @@ type restorePoint struct {
 	At time.Time `json:"at,omitzero"` // as --at was understood
 }
 
-// restorePoint completes x, and warns of the damaged files that it names.
+// restorePoint completes x. It warns of damaged files, and of a state that is later than the moment.
 func (b *backupSource) restorePoint(x archive.Extracted) restorePoint {
 	for _, damage := range x.Skipped {
 		printf(b.app.err, "warning: %s; the state was restored from other files\n", damage)
+	}
+	if at := b.moment.Time; !at.IsZero() && x.Time.After(at) {
+		printf(b.app.err, "warning: the backups don't cover %s exactly; this is a full backup from later in that second\n", withZones(at))
 	}
 	x.Series = b.name
 	return restorePoint{x, b.moment.Time}

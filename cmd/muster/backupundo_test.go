@@ -129,3 +129,11 @@ func TestUndoWaitsForChangesThatAFullBackupHasOvertaken(t *testing.T) {
 	o.try(exit.OK, undo, "Wrote 1 of 1")
 	o.has("/a 1")
 }
+
+// A time in whole seconds can select a later full backup, which may already have the mistake.
+func TestUndoWarnsOfAStateThatIsLaterThanTheMoment(t *testing.T) {
+	t.Parallel()
+	o, _ := backedUp(t, t.TempDir(), "--max-loss off")
+	second := o.find(`(?m)^(\S+) +\S+ +1 to 1$`, o.try(exit.OK, "backup list"))
+	o.try(exit.OK, "backup undo --all --dry-run --at "+second, "a full backup from later in that second")
+}
