@@ -109,7 +109,7 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 	case err != nil:
 		return err
 	case u.dryRun, u.plan.Counts.Writes() == 0:
-	case u.yes, asks && u.app.agrees(ctx, "Make these changes?"):
+	case u.yes, asks && u.app.confirm(ctx, "Make these changes?"):
 		err = u.apply(ctx)
 	case asks:
 		err = errors.New("nothing was changed")
@@ -153,7 +153,7 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 // apply carries out the plan, and records the result in u.report.
 func (u *undoRun) apply(ctx context.Context) error {
 	progress, total := u.app.newStepProgress(), u.plan.Counts.Writes()
-	var missed int64 // keys that a repetition would show again as writes
+	var missed int64 // omitted keys that the command would offer to write if it ran again
 	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
 		// The process may be killed before it prints the result.
 		Begin:    func(revision int64) { printf(u.app.err, "writing; the cluster is at revision %d\n", revision) },
@@ -182,8 +182,8 @@ func (u *undoRun) apply(ctx context.Context) error {
 	return &exit.Error{Err: fmt.Errorf("only a part was undone: %w", err), Code: exit.Unknown, Hint: hint}
 }
 
-// agrees asks a question on the terminal, and reports whether the user has typed yes before ctx ended.
-func (a *app) agrees(ctx context.Context, question string) bool {
+// confirm asks a question on the terminal, and reports whether the user has typed yes before ctx ended.
+func (a *app) confirm(ctx context.Context, question string) bool {
 	fmt.Fprintf(a.err, "\n%s [y/N] ", question)
 	typed := make(chan string, 1)
 	go func() { // a read from a terminal can't be interrupted

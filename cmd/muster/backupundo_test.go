@@ -103,9 +103,9 @@ func TestUndoHasThePermissionsOfItsUser(t *testing.T) {
 	o.try(exit.OK, "backup undo --user root:r --at-revision 4 --yes --all", "Wrote 2 of 2")
 }
 
-func TestOnlyYesAgrees(t *testing.T) {
+func TestOnlyYesConfirms(t *testing.T) {
 	for typed, want := range map[string]bool{"y\n": true, " YES\r\n": true, "\n": false, "no\n": false, "yellow\n": false, "y": false} {
-		if got := (&app{in: strings.NewReader(typed), err: io.Discard}).agrees(t.Context(), "Sure?"); got != want {
+		if got := (&app{in: strings.NewReader(typed), err: io.Discard}).confirm(t.Context(), "Sure?"); got != want {
 			t.Errorf("%q: %t", typed, got)
 		}
 	}
@@ -113,7 +113,7 @@ func TestOnlyYesAgrees(t *testing.T) {
 	defer w.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if (&app{in: silent, err: io.Discard}).agrees(ctx, "Sure?") {
+	if (&app{in: silent, err: io.Discard}).confirm(ctx, "Sure?") {
 		t.Error("an interrupted question counts as yes")
 	}
 }

@@ -159,7 +159,7 @@ func (u *undoRun) printResult() error {
 		if more := r.OmittedCount - int64(len(r.Omitted)); more > 0 {
 			fmt.Fprintf(w, "  and %d more\n", more)
 		}
-		u.printWayBack(w)
+		u.printHowToRevert(w)
 	}
 	return w.Flush()
 }
@@ -169,8 +169,8 @@ func (u *undoRun) reversible() bool {
 	return u.status.On && u.status.Settings.MaxLoss != backups.MaxLossOff
 }
 
-// printWayBack prints how to undo the undo.
-func (u *undoRun) printWayBack(w io.Writer) {
+// printHowToRevert prints how to undo the undo.
+func (u *undoRun) printHowToRevert(w io.Writer) {
 	if !u.reversible() {
 		fmt.Fprintf(w, "Until a compaction, `muster get --rev %d` reads the keys as they were before this undo.\n", u.report.Before)
 		return

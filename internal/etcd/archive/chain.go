@@ -26,17 +26,18 @@ type Window struct {
 // Windows returns the periods that the files cover, oldest first. No moment between two can be restored.
 func (s *Series) Windows() []Window { return newChains(s).windows() }
 
-// chains connects the files of a series by their names, and remembers what reading them has shown.
+// chains finds the chains in a series. A chain is a full backup, followed by files of changes that continue
+// each other. Chains are built from the names of the files, and corrected when a file has been read.
 type chains struct {
 	series  *Series
-	changes []*File // those with entries, sorted by To.Seq
-	// until is the latest time at which a position was current. It is all that empty files contribute.
-	// They are never read, because the cluster deletes them while a restore runs.
+	changes []*File // the files that have entries, sorted by To.Seq
+	// until maps a position to the latest time at which it was current. Empty files affect only this map.
+	// They are never read, because the cluster may delete them while a restore runs.
 	until map[journal.Position]time.Time
 
 	unusable map[string]bool // names of damaged and missing files
-	// contains records whether a file has an entry with a position. Names show only that it has one with
-	// that Seq, which may be of another copy of the cluster.
+	// contains records whether a file that was read has an entry at a position. The name of a file shows only
+	// that it has an entry with the same Seq, which another copy of the cluster may have written.
 	contains map[junction]bool
 }
 
@@ -77,7 +78,7 @@ func (c *chains) end(l *link) Point {
 	return Point{Position: l.file.To, Revision: l.file.Revision, Time: c.until[l.file.To]}
 }
 
-// search says which chains [chains.follow] builds.
+// search selects the chains that [chains.follow] builds.
 type search struct {
 	begins func(full *File) bool // whether a chain may begin with this backup
 	stops  func(Point) bool      // whether a chain that has reached this point is long enough
@@ -133,8 +134,9 @@ func (c *chains) follow(s search) []*link {
 	return links
 }
 
-// endingInside returns one of the chains that f may continue from one of its entries, or nil. That is the
-// first or the last, whichever has the better full backup, without the files that f makes unnecessary.
+// endingInside returns a chain that ends at an entry in the middle of f, so that f may continue it, or nil.
+// Of several such chains it takes the first if s prefers old full backups, and otherwise the last. It drops
+// files from the end of that chain if f has their entries too.
 func (c *chains) endingInside(f *File, links []*link, s search) *link {
 	inside := func(l *link) bool {
 		at := l.file.To

@@ -33,7 +33,7 @@ var units = []unit{
 
 // findUnit returns the unit with this name or symbol, or nil.
 func findUnit(text string) *unit {
-	if text == "M" { // months to some, and minutes to others
+	if text == "M" { // ambiguous: months or minutes
 		return nil
 	}
 	text = strings.ToLower(text)

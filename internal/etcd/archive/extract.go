@@ -43,7 +43,7 @@ func Extract(ctx context.Context, t target.Target, s *Series, at Moment, dir str
 	return x.run(ctx, dir)
 }
 
-// extraction is the work of one call of [Extract].
+// extraction holds the state of one call of [Extract].
 type extraction struct {
 	target  target.Target
 	chains  *chains
@@ -64,16 +64,16 @@ type fileError struct {
 
 func (e *fileError) Unwrap() error { return e.error }
 
-// blame returns a *fileError if err means that f is damaged, and err otherwise.
-func blame(f *File, err error) error {
+// readError returns a *fileError if err means that f is damaged, and err otherwise.
+func readError(f *File, err error) error {
 	if errors.Is(err, ErrDamaged) {
 		return &fileError{f.Name, err}
 	}
 	return err
 }
 
-// blameOpen is like blame for an error of Target.Open.
-func blameOpen(f *File, err error) error {
+// openError is like readError for an error of Target.Open.
+func openError(f *File, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return &fileError{f.Name, fmt.Errorf("%s has disappeared: %w", f.Name, err)}
 	}
@@ -89,7 +89,7 @@ func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt Rea
 	return x, x.choose(ctx)
 }
 
-// choose sets x.plan. Each round that fails rules out a file or a junction, so the loop ends.
+// choose sets x.plan. Each failed attempt excludes a file or a junction, so the loop ends.
 func (x *extraction) choose(ctx context.Context) error {
 	for {
 		x.plan = x.chains.plan(x.at)
@@ -111,7 +111,7 @@ func (x *extraction) choose(ctx context.Context) error {
 	}
 }
 
-// planBeyondNames sets x.plan for a time that the names of the files don't cover, if there is a way.
+// planBeyondNames tries to set x.plan for a time that the names of the files don't cover.
 func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if x.plan = x.chains.planFullAtSecond(x.at); x.plan != nil {
 		return nil
@@ -120,8 +120,8 @@ func (x *extraction) planBeyondNames(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
-	// A file can have entries that are later than its Time, above all the last one of a cluster that has
-	// lost its quorum. An entry after the moment proves that none before it is missing.
+	// A file can have entries that are later than its Time, especially the last file of a cluster that has
+	// lost its quorum. An entry after the moment proves that no earlier entry is missing.
 	passed := false
 	err := x.scan(ctx, f, func(p Point) { passed = passed || p.Time.After(x.at.Time) })
 	switch {
@@ -134,7 +134,7 @@ func (x *extraction) planBeyondNames(ctx context.Context) error {
 	return nil
 }
 
-// skip reports whether err is about a damaged or missing file. If so, later plans do without the file.
+// skip reports whether err is about a damaged or missing file. If so, later plans exclude the file.
 func (x *extraction) skip(err error) bool {
 	e, ok := errors.AsType[*fileError](err)
 	if ok {
@@ -143,8 +143,8 @@ func (x *extraction) skip(err error) bool {
 	return ok
 }
 
-// probe reports whether the files of the plan continue each other where their names don't show it.
-// It also tries the keys on the first and the last file.
+// probe reports whether the files of the plan continue each other. It reads a file only if the plan enters it
+// in the middle, where the name proves nothing. probe also tries the keys on the first and the last file.
 func (x *extraction) probe(ctx context.Context) (bool, error) {
 	if err := x.tryKeys(ctx, x.plan.full); err != nil {
 		return false, err
@@ -189,7 +189,7 @@ func (x *extraction) scan(ctx context.Context, f *File, visit func(Point)) error
 	})
 }
 
-// run carries out the plan in dir, and starts again with another if a file turns out to be unusable.
+// run carries out the plan in dir, and starts again with another plan if a file turns out to be unusable.
 func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Extracted{}, err

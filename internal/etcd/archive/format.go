@@ -57,7 +57,7 @@ const (
 	trailerLen  = summaryLen + sha256.Size
 )
 
-// headerOf returns a header with the fields that f's name has too.
+// headerOf returns a header in which only the fields from f's name are set.
 func headerOf(f File) header {
 	h := header{Magic: magic, Version: formatVersion, Kind: kindChanges}
 	h.From, h.To, h.Revision, h.Time = f.From, f.To, f.Revision, f.Time.UnixNano()
@@ -78,7 +78,7 @@ func (h header) encode() []byte {
 	return b
 }
 
-// checksum returns the right value of h.CRC.
+// checksum returns the value that h.CRC must have.
 func (h header) checksum(ageHeader []byte) uint32 {
 	return crc32.Update(crc32.ChecksumIEEE(h.encode()[:headerLen-4]), crc32.IEEETable, ageHeader)
 }
@@ -128,8 +128,8 @@ func decodeSummary(h header, trailer []byte) Summary {
 	}
 }
 
-// freeList keeps a few large objects for reuse. Unlike a sync.Pool, it keeps them across garbage
-// collections, of which a busy member has several between two files.
+// freeList keeps a few large objects for reuse. A sync.Pool would lose them, because a busy member
+// runs several garbage collections between two files.
 type freeList[T any] chan *T
 
 // get returns an object, or nil.

@@ -24,7 +24,7 @@ type period struct {
 
 func (p period) length() time.Duration { return time.Duration(p.count) * p.unit.length }
 
-// bucket returns the start of the unit of the calendar in which t lies, in UTC. Weeks begin on Monday.
+// bucket returns the start of the hour, day or other unit of p that contains t, in UTC. Weeks begin on Monday.
 func (p period) bucket(t time.Time) time.Time {
 	year, m, _ := t.UTC().Date()
 	switch p.unit.name {
@@ -97,7 +97,7 @@ func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool
 	base := baseOfWindow(s.Fulls[:newest+1], start, intact)
 	seq := s.Fulls[base].To.Seq
 
-	// An empty file says until when nothing has changed. A later file from the same position says it too.
+	// An empty file records that nothing changed until its Time. A later file from the same position implies that.
 	latest := map[journal.Position]time.Time{}
 	for _, f := range s.Changes {
 		if intact(f) && f.Time.After(latest[f.From]) {
@@ -137,8 +137,8 @@ func baseOfWindow(fulls []File, start time.Time, intact func(File) bool) int {
 
 // keptFulls reports for each backup whether one of the longer periods keeps it.
 //
-// A period keeps the oldest backup of each of its buckets, from the day on which that backup is taken.
-// Later backups never change that choice, so a short period can't delete what a longer one will need.
+// A period keeps the oldest backup of each of its buckets. Later backups never change that choice, so a
+// short period can't delete a backup that a longer period will need.
 func (k Keep) keptFulls(fulls []File, now time.Time, intact func(File) bool) []bool {
 	kept := make([]bool, len(fulls))
 	for _, p := range k.periods {

@@ -47,7 +47,7 @@ func parseRecipients(keys []string) ([]age.Recipient, error) {
 		} else if r, err := age.ParseHybridRecipient(key); err == nil {
 			recipients, postQuantum = append(recipients, r), postQuantum+1
 		} else {
-			return nil, fmt.Errorf("%s %s", which, recipientFault(key))
+			return nil, fmt.Errorf("%s %s", which, describeBadRecipient(key))
 		}
 	}
 	if postQuantum > 0 && postQuantum < len(keys) {
@@ -56,8 +56,8 @@ func parseRecipients(keys []string) ([]age.Recipient, error) {
 	return recipients, nil
 }
 
-// recipientFault says why key is not a public key.
-func recipientFault(key string) string {
+// describeBadRecipient says why key is not a public key.
+func describeBadRecipient(key string) string {
 	switch {
 	case hasPrivateKey(key):
 		return "is a private key; keep it secret, and give its public key, which begins with age1"

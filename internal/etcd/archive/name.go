@@ -19,7 +19,7 @@ type File struct {
 	Full     bool             // a full backup; otherwise a file of changes
 	From, To journal.Position // of the states before and after the changes; equal in a full backup
 	Revision int64            // at To
-	// Time is when a full backup was taken. A file of changes has all that was acknowledged before it.
+	// Time is when a full backup was taken. A file of changes includes every write acknowledged before Time.
 	Time time.Time
 }
 

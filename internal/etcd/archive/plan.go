@@ -62,8 +62,8 @@ func (c *chains) plan(at Moment) *plan {
 	horizon := c.horizons()
 	var best *link
 	for _, l := range c.follow(s) {
-		// Of the chains from one full backup, take the one that the cluster has continued furthest. The
-		// others end with the last upload of a member that was killed, or are those of a copy of the cluster.
+		// If several chains begin with the same full backup, take the one that later files continue furthest.
+		// The other chains end with the last upload of a killed member, or belong to a copy of the cluster.
 		if reached(c.end(l)) && (s.prefers(l, best) || l.full == best.full && horizon(l) >= horizon(best)) {
 			best = l
 		}
@@ -79,8 +79,8 @@ func (c *chains) plan(at Moment) *plan {
 	return p
 }
 
-// planFullAtSecond returns a plan for a full backup whose time is at.Time when it is shown without
-// fractions of a second, or nil.
+// planFullAtSecond returns a plan for a full backup that was taken in the second that begins at at.Time, or
+// nil. Listings show times in whole seconds, and a user must be able to restore a listed backup.
 func (c *chains) planFullAtSecond(at Moment) *plan {
 	for i := range c.series.Fulls {
 		if f := &c.series.Fulls[i]; !c.unusable[f.Name] && f.Time.Truncate(time.Second).Equal(at.Time) {
@@ -90,7 +90,8 @@ func (c *chains) planFullAtSecond(at Moment) *plan {
 	return nil
 }
 
-// lastFileBefore returns the file of changes with which the chains towards a moment end, or nil.
+// lastFileBefore returns the last file of the chain that gets closest to a moment, or nil if that file is
+// not a file of changes.
 func (c *chains) lastFileBefore(at Moment) *File {
 	s, _ := c.searchFor(at)
 	if links := c.follow(s); len(links) > 0 && !links[len(links)-1].file.Full {
@@ -106,8 +107,8 @@ func (c *chains) searchFor(at Moment) (s search, reached func(Point) bool) {
 	reached = func(p Point) bool { return at.compare(p) <= 0 }
 	switch {
 	case !at.Time.IsZero():
-		// The files just before the moment say roughly at which position it is. A file far from there whose
-		// time suggests otherwise was written by a member with a wrong clock.
+		// The last files before the moment give its approximate position. Comparing positions as well as
+		// times keeps a file with a wrong time from beginning or ending the chain.
 		seq := max(lastSeqBefore(c.series.Fulls, at.Time), lastSeqBefore(c.series.Changes, at.Time))
 		s.begins = func(full *File) bool { return !full.Time.After(at.Time) && full.To.Seq <= seq }
 		reached = func(p Point) bool { return !p.Time.Before(at.Time) && p.Position.Seq >= seq }
@@ -144,7 +145,7 @@ func (c *chains) newest() (p Point) {
 	return p
 }
 
-// horizons returns a function that returns the highest Seq to which whole files continue a chain.
+// horizons returns a function that returns the highest Seq that a chain reaches if whole files are appended.
 func (c *chains) horizons() func(*link) uint64 {
 	horizon := make(map[journal.Position]uint64, len(c.changes))
 	for _, f := range slices.Backward(c.changes) {

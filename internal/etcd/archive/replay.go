@@ -69,7 +69,7 @@ func (r *replay) applyChanges(src *reader) error {
 		if r.passed = r.plan.at.compare(next) < 0; r.passed {
 			return nil
 		}
-		// The stamps of different members are not in order. The state has the latest of their times.
+		// Stamps from different members may be out of order. The time of a state is the latest stamp so far.
 		if next.Time.Before(r.point.Time) {
 			next.Time = r.point.Time
 		}
@@ -128,14 +128,14 @@ type opener interface {
 func readFile(ctx context.Context, from opener, f *File, read func(*reader) error) error {
 	src, err := from.Open(ctx, f.Name, 0)
 	if err != nil {
-		return blameOpen(f, err)
+		return openError(f, err)
 	}
 	defer src.Close()
 	r, err := newReader(ctx, src, *f)
 	if err == nil {
 		err = read(r)
 	}
-	return blame(f, err)
+	return readError(f, err)
 }
 
 // These limit the memory for files that are read ahead.

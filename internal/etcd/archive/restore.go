@@ -42,10 +42,10 @@ func Restore(
 		return muster.Restoration{}, Extracted{}, err
 	}
 	founding := kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted}
-	_, missing := os.Lstat(dir)
+	_, statErr := os.Lstat(dir)
 	for {
-		// Nodes found a cluster together only if their Source is equal, in every release. The state depends
-		// only on these values, whichever files have led to it.
+		// Nodes can found a cluster together only if they have the same Source, so this text must not change
+		// between releases. These values determine the state, regardless of which files were read.
 		opt.Node.Source = fmt.Sprintf("position %d-%016x %d %t", expected.Seq, expected.Sum, opt.BumpRevision, opt.MarkCompacted)
 		var got Extracted
 		out, err := muster.Restore(dir, opt.Node, func(image string) (_ uint64, err error) {
@@ -63,7 +63,7 @@ func Restore(
 		case errors.Is(err, errMispredicted):
 			expected = got.Position
 			continue
-		case errors.Is(missing, fs.ErrNotExist) && !errors.Is(err, muster.ErrData):
+		case errors.Is(statErr, fs.ErrNotExist) && !errors.Is(err, muster.ErrData):
 			removeUnused(dir)
 		}
 		return muster.Restoration{}, Extracted{}, err
@@ -73,8 +73,8 @@ func Restore(
 var errMispredicted = errors.New("the restore has ended at another position than expected")
 
 // predict returns the position at which the extraction will probably end, because [muster.Restore] needs
-// its Source in advance. It reads only the last two files. It is wrong if an earlier file has an entry
-// after the moment, or if a file turns out to be damaged; [Restore] then starts again.
+// its Source in advance. It reads only the last two files. The result is wrong if an earlier file has an
+// entry after the moment, or if a file turns out to be damaged; [Restore] then starts again.
 func (x *extraction) predict(ctx context.Context) (journal.Position, error) {
 	for {
 		last := x.plan.changes[max(len(x.plan.changes)-2, 0):]
@@ -117,7 +117,7 @@ type Verified struct {
 // If the moment is that of a full backup, the hash must be the one in its summary. Verify leaves a tenth
 // of the disk free, or 1 GiB if that is less. If scratch has too little free space, the error wraps ENOSPC.
 //
-// As with [Extract], a damaged file is no error if other files lead to the moment; see Extracted.Skipped.
+// As with [Extract], a damaged file is not an error if other files lead to the moment; see Extracted.Skipped.
 func Verify(
 	ctx context.Context, t target.Target, s *Series, at Moment, scratch string, opt ReadOptions,
 ) (out Verified, err error) {

@@ -110,8 +110,8 @@ func (s *Series) files(yield func(*File) bool) {
 	}
 }
 
-// Bump returns a number that raises every revision of s far above the newest. It is a multiple of 10^9,
-// so that it stays the same while the series grows.
+// Bump returns a number that, added to any revision of s, gives a revision far above the newest one. It is a
+// multiple of 10^9, so that it stays the same while the series grows.
 func (s *Series) Bump() int64 {
 	const unit = 1_000_000_000
 	oldest, newest := int64(math.MaxInt64), int64(0)

@@ -41,14 +41,14 @@ var (
 	compact    = regexp.MustCompile(`^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)`)
 	unixTime   = regexp.MustCompile(`^@(\d{1,18})(?:\.(\d{1,9}))?$`)
 	article    = regexp.MustCompile(`^an? `)
-	// clockTime matches a time of day with what separates it from the date.
+	// clockTime matches a time of day, including the separator before it.
 	clockTime = regexp.MustCompile(`(?i)(?:^|[ T_])(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)?(?: ?([ap])m\b)?`)
 	yearFirst = regexp.MustCompile(`^(\d{4})[-/.](\d\d?)[-/.](\d\d?)$`)
 	yearLast  = regexp.MustCompile(`^(\d\d?)[-/.](\d\d?)[-/.](\d{4}|\d\d)$`)
 	number    = regexp.MustCompile(`^(\d{4}|\d\d?)(?:st|nd|rd|th|\.)?$`)
 )
 
-// cleanTime removes from text what gets there when a time is copied from a log or a message.
+// cleanTime removes the quotes and other characters that come with a time copied from a log or a message.
 func cleanTime(text string) string {
 	text = strings.TrimPrefix(oneSpace(lookAlikes.Replace(text)), "time=")
 	text = strings.Trim(text, ` "'‘’“”[]`)

@@ -65,8 +65,8 @@ func WriteFull(ctx context.Context, t target.Target, v journal.View, opt FullOpt
 // ChangesOptions configures [WriteChanges].
 type ChangesOptions struct {
 	WriteOptions
-	// Since is the Time of the previous file, or zero. Until is a time before which all acknowledged
-	// changes are in the view. Now is a time after the view was taken. The time of an entry is its stamp,
+	// Since is the Time of the previous file, or zero. The view must have all changes that were acknowledged
+	// before Until. Now is a time after the view was taken. The time of an entry is its stamp,
 	// raised to just after Since and then lowered to Now, which limits the effect of a wrong clock.
 	Since, Until, Now time.Time
 	// MaxBytes ends the file early, after the entry that reaches it. The Time of such a file is just
@@ -237,7 +237,7 @@ func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*enc
 
 // writeHeader writes h to w, and returns the writer of the compressed records.
 func writeHeader(w io.Writer, h header, recipients []age.Recipient) (payload io.WriteCloser, err error) {
-	// age writes its header at once. That header is held back, because h has its checksum.
+	// age.Encrypt writes its header immediately. It is buffered, because h comes first and contains its checksum.
 	var ageHeader bytes.Buffer
 	body := &redirect{&ageHeader}
 	payload = body

@@ -29,7 +29,7 @@ func (p Position) Next(stamp, revision int64) Position {
 	return Position{Seq: p.Seq + 1, Sum: sum ^ sum>>32}
 }
 
-// Entry describes what one command has changed. An entry that shows no change at all stands for a
+// Entry describes what one command has changed. An entry without any change represents a
 // compaction at revision 0, which only raises the compacted revision from -1 to 0.
 type Entry struct {
 	Position
@@ -88,8 +88,8 @@ type Store interface {
 	// Stamp returns command with the given Unix time in nanoseconds added, or command itself while the
 	// journal is off.
 	Stamp(command []byte, now int64) []byte
-	// View calls read with a view of the store that later commands don't change. The context that read
-	// gets also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
+	// View calls read with a view of the store that later commands don't change. The context passed to
+	// read also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
 	View(ctx context.Context, read func(context.Context, View) error) error
 }
 

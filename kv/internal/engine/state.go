@@ -36,7 +36,7 @@ type State struct {
 
 // purgeLimit returns the revision before which history may be deleted. While the journal is on,
 // backups still need the history after its start, even if that is compacted. The limit never
-// falls, because a journal starts at the current revision.
+// decreases, because a journal starts at the current revision.
 func (s *State) purgeLimit() int64 {
 	if s.Journal.On {
 		return min(s.Compacted, s.Journal.StartRevision)

@@ -25,7 +25,7 @@ type Changes struct {
 	current int64 // the last revision that may be read
 
 	log    *pebble.Iterator // at the next record of the event log; opened on first use
-	first  int64            // first and last are the run of revisions that is being read from disk
+	first  int64            // first to last are the revisions that are being read from disk
 	last   int64
 	window []windowChange
 	next   int     // index in window

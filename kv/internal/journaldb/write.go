@@ -63,7 +63,7 @@ func (w *Writer) Apply(c *journal.Command, revision int64) error {
 	return w.trim(c.Trim)
 }
 
-// Restart empties the journal at a position to which no entry leads.
+// Restart empties the journal, and moves it to a new position that no entry leads to. A restore sees a gap there.
 func (w *Writer) Restart(seed, revision int64) {
 	w.End = Mark{Position: w.End.Next(seed, revision), Revision: revision}
 	w.Start, w.record = w.End, w.record[:0]

@@ -70,7 +70,7 @@ func (l *Loader) addEvent(c, older *mvcc.Change) error {
 // follows reports whether c can be the next version after older, which may be nil.
 func (l *Loader) follows(c, older *mvcc.Change) bool {
 	switch {
-	case c.Main < l.begin.Compacted: // no purge would find a tombstone or an older version
+	case c.Main < l.begin.Compacted: // not in the event log, so a purge would never remove a tombstone or an older version
 		return older == nil && !c.Deleted()
 	case c.Main <= l.begin.Current: // history that was imported from etcd may have gaps
 		return true

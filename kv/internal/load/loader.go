@@ -26,7 +26,7 @@ import (
 )
 
 // Loader implements [journal.Loader]. It returns an [etcdsnap.ErrDamaged] for input that no store can
-// have produced, except that keys may be missing entirely. After an error, all its methods fail.
+// have produced, but allows whole keys to be left out. After an error, all its methods fail.
 type Loader struct {
 	ctx      context.Context
 	database *engine.Database
@@ -39,7 +39,7 @@ type Loader struct {
 	unversioned unversioned
 
 	position   *journal.Position // of the last entry; nil before the first one
-	nextChange mvcc.Revision     // the lowest one that may follow; zero if the last entry changes no keys
+	nextChange mvcc.Revision     // the lowest revision of the next change; zero if the last entry changes no keys
 
 	key, lastKey, value []byte // encoded versions
 }

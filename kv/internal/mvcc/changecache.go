@@ -34,7 +34,7 @@ const (
 	changeBlockBytes = 256 << 10
 )
 
-// Add adds the changes of consecutive, whole revisions, if they are wanted and fit.
+// Add adds the changes of consecutive, whole revisions, if the cache is in use and has room.
 func (c *ChangeCache) Add(changes []Change) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -44,8 +44,8 @@ type Result struct {
 const (
 	// maxBatchBytes limits the keys and values in a transaction of several keys.
 	maxBatchBytes = 256 << 10
-	// patience is the time for which a transaction is repeated while the cluster can't serve it.
-	patience = 30 * time.Second
+	// retryTimeout is how long a transaction is retried while the cluster can't serve it.
+	retryTimeout = 30 * time.Second
 	// retryPause is the time between two such attempts.
 	retryPause = 100 * time.Millisecond
 )
@@ -94,7 +94,7 @@ func (s *Step) size() int { return 3*len(s.Key) + len(s.Value) }
 
 // write writes the steps in one transaction if it can. It omits steps until the cluster accepts the rest.
 func (a *applier) write(ctx context.Context, steps []*Step) error {
-	for deadline := time.Now().Add(patience); len(steps) > 0; {
+	for deadline := time.Now().Add(retryTimeout); len(steps) > 0; {
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
@@ -111,7 +111,7 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 		case isTooLarge(err):
 			return a.split(ctx, steps, err)
 		case unknown, client.Temporary(err), errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests):
-			// A repetition is safe: if the first attempt is applied, the guards of the second fail.
+			// A retry is safe: if the first attempt is applied, the guards of the second fail.
 			if a.result.Unknown = a.result.Unknown || unknown; time.Now().Before(deadline) {
 				err = wait.Sleep(ctx, retryPause)
 			}
@@ -126,7 +126,7 @@ func (a *applier) write(ctx context.Context, steps []*Step) error {
 }
 
 // transaction returns a request that writes all steps if none of their keys has changed. Otherwise the
-// request reads the mod revisions, unless there is only one key, whose value may need all the room.
+// request reads their mod revisions. A request for a single key omits that read, to leave room for a large value.
 func transaction(steps []*Step) *pb.TxnRequest {
 	txn := &pb.TxnRequest{}
 	for _, s := range steps {
@@ -184,7 +184,7 @@ func firstKey(resp *pb.RangeResponse) *mvccpb.KeyValue {
 }
 
 // omitEndedLeases checks the leases of the steps again, and returns the steps that can still be written.
-// It returns refusal if all leases exist.
+// If all leases still exist, it returns refusal, the error of the transaction.
 func (a *applier) omitEndedLeases(ctx context.Context, steps []*Step, refusal error) (rest []*Step, _ error) {
 	clear(a.leases)
 	for _, s := range steps {
