@@ -12,9 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/kv"
 )
 
 func TestRestoresOfOneStateCanFoundAClusterTogether(t *testing.T) {
@@ -151,5 +154,30 @@ func TestVerifyReadsTheRestoredStoreAndRemovesIt(t *testing.T) {
 
 	if left := must(os.ReadDir(scratch)); len(left) > 0 {
 		t.Errorf("Verify has left %v", left)
+	}
+}
+
+// A bump leaves a hole in the revisions of the new cluster, whose own backups must cope with it.
+func TestARestoredClusterCanBeBackedUpAndRestored(t *testing.T) {
+	for _, markCompacted := range []bool{false, true} {
+		old := newCluster(t, newFolder(t), 1)
+		old.work(20)
+		old.full()
+		old.work(20)
+		old.ship()
+		image := t.TempDir()
+		must(Extract(t.Context(), old, old.series(), Moment{}, image, ReadOptions{}))
+		founding := kv.FoundingOptions{BumpRevision: old.series().Bump(), MarkCompacted: markCompacted}
+
+		c := newCluster(t, newFolder(t), 2)
+		c.index, c.history = must(kv.PrepareFounding(vfs.Default, image, founding)), nil
+		must(0, c.store.Restore(image, c.index))
+		c.command(journal.Command{Seed: 2})
+		c.full()
+		c.work(20)
+		c.ship()
+		for i := 0; i < len(c.history); i += 4 {
+			c.restores(Moment{Seq: c.history[i].Position.Seq}, c.history[i])
+		}
 	}
 }
