@@ -2,9 +2,12 @@ package backups
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
 	"time"
 
+	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -26,9 +29,10 @@ func (s *backups) limitPending(ctx context.Context) {
 			continue
 		}
 		err := s.update(ctx, func(e *edit) error {
-			if e.journal.Start == j.Start {
-				e.trim = e.journal.End.Seq
+			if e.journal.Start != j.Start || e.Epoch != st.Epoch { // shipped meanwhile, or the settings have changed
+				return journal.ErrStale
 			}
+			e.trim = e.journal.End.Seq
 			return nil
 		})
 		if err == nil && st.policy.maxLoss > 0 {
@@ -55,12 +59,48 @@ func (s *backups) whyDrop(st *state, j *journal.State) string {
 		return ""
 	}
 	switch d := s.disk(); {
-	case d.Quota > 0 && d.Used > d.Quota/10*8:
+	case nearQuota(d):
 		return "the store is close to its quota"
-	case d.Total > 0 && d.Free < min(d.Total/10, 1<<30):
+	case diskIsLow(d):
 		return "the disk is almost full"
 	}
 	return ""
+}
+
+func nearQuota(d admin.DiskUsage) bool { return d.Quota > 0 && d.Used > d.Quota/10*8 }
+
+func diskIsLow(d admin.DiskUsage) bool { return d.Total > 0 && d.Free < min(d.Total/10, 1<<30) }
+
+var errNoSpace = errors.New("the upload was given up, because the store was running out of space: " +
+	"it can't free compacted history while an upload reads it")
+
+// spaceRunsOut reports whether space is short now, and half of what was left before is used up. A store that is
+// almost full but does not grow can therefore still be backed up.
+func spaceRunsOut(before, now admin.DiskUsage) bool {
+	return nearQuota(now) && now.Used-before.Used > max(before.Quota-before.Used, before.Quota/50)/2 ||
+		diskIsLow(now) && now.Free < before.Free/2
+}
+
+// whileSpaceLasts calls read with a context that ends when space runs out, and returns errNoSpace then. A view
+// keeps all its data on the disk, so a slow upload could otherwise fill the quota and stop the clients' writes.
+func (s *backups) whileSpaceLasts(ctx context.Context, read func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	before := s.disk()
+	watching.Go(func() {
+		for wait.Sleep(ctx, pollWhileOff) == nil {
+			if spaceRunsOut(before, s.disk()) {
+				cancel(errNoSpace)
+			}
+		}
+	})
+	err := read(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errNoSpace) {
+		return errNoSpace
+	}
+	return err
 }
 
 // readIndex waits until this member has applied all that was committed before the call.

@@ -167,7 +167,7 @@ func (u *uploader) view(ctx context.Context, read func(context.Context, journal.
 		if r.Epoch != u.epoch {
 			return errReplaced
 		}
-		return read(ctx, v, r)
+		return u.whileSpaceLasts(ctx, func(ctx context.Context) error { return read(ctx, v, r) })
 	})
 }
 
