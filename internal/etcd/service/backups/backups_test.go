@@ -88,6 +88,18 @@ func TestFailuresEndWithTheirCause(t *testing.T) {
 	c.awaitOK()
 }
 
+func TestSettingsChangeWhileTheTargetIsDown(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	s := c.settings()
+	c.set(s)
+	c.takeTargetAway()
+	c.check(os.WriteFile(c.dir, nil, 0o600))
+	s.MaxPending = 2 << 30
+	if changed, err := c.client().Set(c.context(), s); err != nil || len(changed.Warnings) != 1 {
+		t.Errorf("%+v, %v", changed, err)
+	}
+}
+
 func TestPendingChangesAreBounded(t *testing.T) {
 	for name, limit := range map[string]struct{ pending, quota int64 }{"limit": {64 << 10, 0}, "quota": {0, 8 << 20}} {
 		t.Run(name, func(t *testing.T) {
@@ -104,6 +116,9 @@ func TestPendingChangesAreBounded(t *testing.T) {
 			}
 			c.compact()
 			c.await("dropped changes", func(st backups.Status) bool { return st.PendingBytes < 1<<20 })
+			if text := c.awaitReason(event.CodeBackupOverdue); !strings.Contains(text, "were not backed up") {
+				t.Errorf("the reason does not mention the gap: %s", text)
+			}
 			bringBack()
 			after := c.put("b", "")
 			c.awaitShipped(after)
@@ -302,6 +317,12 @@ func TestConfigurationIsAppliedOnce(t *testing.T) {
 	c.configs[0].Backup = server.Backup{To: c.dir, Every: 2 * time.Hour}
 	c.start(0)
 	c.awaitReason(event.CodeBackupNotSet) // a member is down, and may run a release without backups
+	if _, err := c.client().Set(c.context(), c.settings()); err == nil {
+		t.Error("backups were set without the third member")
+	}
+	if left, _ := os.ReadDir(c.dir); len(left) > 0 {
+		t.Errorf("the refused settings have left %v on the target", left)
+	}
 	c.start(2)
 	if st := c.awaitOK(); !st.Configured || st.Settings.Every != "2h" {
 		t.Errorf("%+v", st)

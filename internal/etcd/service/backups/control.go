@@ -43,11 +43,18 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 	if old.Owner != ownerOf(members) {
 		series = newSeriesName(members)
 	}
-	probes := s.probeAll(ctx, probeRequest{Target: p.Config, Series: series, Create: true}, members.Members)
-	if !slices.ContainsFunc(probes, probe.ok) {
-		return nil, refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
+	if !members.Features.Has(Feature) {
+		// Require may fail, so this probe creates no series. And the feature is not required for a wrong target.
+		if err := refuseUnlessOneWrites(s.probeAll(ctx, probeRequest{Target: p.Config, Create: true}, members.Members)); err != nil {
+			return nil, err
+		}
+		if err := s.Node.Require(ctx, Feature); err != nil {
+			return nil, err
+		}
 	}
-	if err := s.Node.Require(ctx, Feature); err != nil {
+	probes := s.probeAll(ctx, probeRequest{Target: p.Config, Series: series, Create: true}, members.Members)
+	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
+	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
 		return nil, err
 	}
 	markers := map[cluster.NodeID]string{}
@@ -67,9 +74,19 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 	}
 	return changed, s.update(ctx, func(e *edit) error {
 		e.set(p.Settings, series, members)
-		e.Markers, e.Configured = markers, false
+		e.Configured = false
+		for id, marker := range markers {
+			e.setMarker(id, marker)
+		}
 		return nil
 	})
+}
+
+func refuseUnlessOneWrites(probes []probe) error {
+	if slices.ContainsFunc(probes, probe.ok) {
+		return nil
+	}
+	return refusal(fmt.Sprintf("nothing was changed, because no member can write to the target: %v", probes[0].err))
 }
 
 // set switches backups on with the given settings.

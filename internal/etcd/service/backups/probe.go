@@ -19,7 +19,7 @@ import (
 // probeRequest asks a member whether it can write to a target.
 type probeRequest struct {
 	Target target.Config `json:"target"`
-	Series string        `json:"series"`
+	Series string        `json:"series"` // empty: no marker is read or written
 	Create bool          `json:"create"` // see target.Options
 }
 
@@ -80,10 +80,12 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 		return resp, err
 	}
 	defer t.Close()
-	if resp.Marker, _, err = archive.Mark(ctx, t, req.Series); err != nil {
-		return resp, err
+	if req.Series != "" {
+		if resp.Marker, _, err = archive.Mark(ctx, t, req.Series); err != nil {
+			return resp, err
+		}
 	}
-	name := path.Join(req.Series, "probe-"+s.Node.Glance().Self.String())
+	name := path.Join(req.Series, "muster-probe-"+s.Node.Glance().Self.String())
 	if err := t.Put(ctx, name, strings.NewReader("muster tests whether it can write here.\n"), 0); err != nil {
 		return resp, err
 	}

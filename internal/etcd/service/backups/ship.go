@@ -9,8 +9,13 @@ import (
 	"github.com/musterhq/muster/internal/etcd/journal"
 )
 
-// maxFileBytes is the amount of changes at which a file is ended, so that a backlog is shipped in steps.
-const maxFileBytes = 64 << 20
+const (
+	// maxFileBytes is the size of the changes at which a file ends, so that a backlog is shipped in steps.
+	maxFileBytes = 64 << 20
+	// earlyBytes is the size of the pending changes at which they are shipped at once. The store still has
+	// them in memory then; see [journal.View].
+	earlyBytes = 16 << 20
+)
 
 // shipper ships the journal for an uploader.
 type shipper struct {
@@ -26,7 +31,7 @@ func (u *uploader) shipContinuously(ctx context.Context) {
 	var retry backoff
 	var began time.Time
 	for u.poll(ctx) {
-		large := u.journal.State().Bytes >= min(maxFileBytes, u.policy.MaxPending/4)
+		large := u.journal.State().Bytes >= min(earlyBytes, u.policy.MaxPending/4)
 		if retry.over() && (u.hurry.Swap(false) || s.backlog || large || retry.pause > 0 || time.Since(began) >= u.policy.maxLoss/2) {
 			began = time.Now()
 			_ = u.attempt(ctx, taskShip, &retry, s.ship)

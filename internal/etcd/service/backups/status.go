@@ -80,7 +80,9 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	case st.fullIsLate(now):
 		reasons = append(reasons, diagnose.BackupFullOverdue(st.Settings.Every, formatTime(st.Verified.Time)))
 	}
-	switch {
+	switch j := s.journal.State(); {
+	case j.Version == st.version && st.Shipped != nil && st.Shipped.Position.Seq < j.Start.Seq: // the journal was dropped
+		reasons = append(reasons, diagnose.BackupGap(formatTime(st.Shipped.Time)))
 	case st.shippingIsLate(now):
 		reasons = append(reasons, diagnose.BackupChangesOverdue(formatTime(st.shippedUntil()), st.Settings.MaxLoss))
 	case st.Gap != nil && !st.endsGap(st.Verified):

@@ -97,7 +97,8 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 	err := u.scrub(ctx, true)
 	if err == nil {
 		result, err = u.verifyNewest(ctx, st.Verified)
-		result = fmt.Sprintf("%s has read all %d files back and compared them with their checksums. %s", u.self.Name, len(u.files), result)
+		result = fmt.Sprintf("%s has read every file back (%d in all) and compared it with its checksum. %s",
+			u.self.Name, len(u.files), result)
 	}
 	if ctx.Err() != nil || errors.Is(err, errReplaced) {
 		return // the next uploader runs the job
@@ -138,7 +139,7 @@ func (u *uploader) verifyNewest(ctx context.Context, newest *full) (string, erro
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%w: %w", archive.ErrDamaged, err)
 	}
-	return fmt.Sprintf("It has restored revision %d (keys: %d) from a full backup and %d files of changes, and found the cluster's hash.",
+	return fmt.Sprintf("It has restored revision %d (keys: %d) from a full backup and its changes (files: %d), and found the cluster's hash.",
 		v.Revision, v.Keys, v.Changes), err
 }
 
