@@ -13,7 +13,7 @@ type Settings struct {
 	target.Config
 	Every      string   `json:"every,omitempty"`       // time between two full backups
 	Keep       string   `json:"keep,omitempty"`        // see archive.ParseKeep
-	MaxLoss    string   `json:"max_loss,omitempty"`    // most time until a change is on the target; "off": only full backups
+	MaxLoss    string   `json:"max_loss,omitempty"`    // time within which a change is shipped; "off": only full backups
 	MaxPending int64    `json:"max_pending,omitempty"` // bytes of compacted changes that may wait for the target
 	Recipients []string `json:"encrypt_to,omitempty"`  // public keys of age
 }
@@ -44,12 +44,12 @@ type Status struct {
 	Shipped      *archive.Point `json:"shipped,omitempty"` // the newest state on the target
 	PendingBytes int64          `json:"pending_bytes"`
 
-	Work      *Work `json:"work,omitempty"`      // what the uploading member is doing; nil: nothing long
+	Work      *Work `json:"work,omitempty"`      // nil: no long task is running
 	NowJob    Job   `json:"now_job,omitzero"`    // see Client.Now
 	VerifyJob Job   `json:"verify_job,omitzero"` // see Client.Verify
 }
 
-// Problem is something that an operator must look at. Code is that of the reason in `muster why`.
+// Problem is a fault that needs an operator's attention. Code is the code of the same reason in `muster why`.
 type Problem struct {
 	Code string `json:"code"`
 	Text string `json:"text"`
@@ -66,7 +66,7 @@ type Full struct {
 	Checked  string    `json:"checked"` // what was checked, in words
 }
 
-// Work is a long step of the uploading member.
+// Work is a long task that the uploading member is running.
 type Work struct {
 	What    string `json:"what"` // such as "uploading a full backup"
 	Percent int    `json:"percent"`

@@ -13,10 +13,10 @@ type assigner struct {
 	*backups
 	uploader cluster.NodeID
 	lastSeen time.Time // when uploader was last active, or the term began
-	search   backoff   // between two attempts to replace an uploader that is active
+	search   backoff   // delays the next attempt to replace an active uploader
 }
 
-// assign keeps the record's uploader a member that can do the work, and a follower if possible.
+// assign runs on the leader. It replaces the uploader if that member is gone, fails, or is the leader itself.
 func (s *backups) assign(ctx context.Context, _ uint64) {
 	a := assigner{backups: s}
 	for s.poll(ctx) {
@@ -35,6 +35,7 @@ const (
 	maxSearchPause = 5 * time.Minute
 )
 
+// step starts a new series or replaces the uploader, if either is needed.
 func (a *assigner) step(ctx context.Context, st *state) error {
 	members := a.Node.Status()
 	if st.Owner != ownerOf(members) {
@@ -68,7 +69,7 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	case next == 0 && !gone:
 		a.search.failed(minSearchPause, 10*minSearchPause)
 		return nil
-	case next == 0: // it will report why the target can't be used
+	case next == 0: // no member can write, but an uploader is needed to report the cause
 		next = candidates[0].ID
 	case failing:
 		a.search.failed(minSearchPause, maxSearchPause)
@@ -84,11 +85,12 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 
 // isUsable reports whether the leader considers m able to take backups.
 func isUsable(m cluster.MemberStatus, members *cluster.Status) bool {
-	return m.ID == members.Self.ID || m.Active && m.Connected && m.Progress != "snapshot" && m.DiskStalled == 0 && m.ApplyStalled == 0
+	stalled := m.DiskStalled != 0 || m.ApplyStalled != 0
+	return m.ID == members.Self.ID || m.Active && m.Connected && m.Progress != "snapshot" && !stalled
 }
 
-// candidates returns the usable members other than the current uploader. They begin with the one after it, so
-// that each gets its turn, and end with the leader.
+// candidates returns the usable members other than the current uploader. The list begins with the next higher ID,
+// so that the followers take turns, and ends with the leader.
 func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster.MemberStatus) {
 	var before, leader []cluster.MemberStatus
 	for _, m := range members.Members {

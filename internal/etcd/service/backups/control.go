@@ -44,7 +44,8 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 		series = newSeriesName(members)
 	}
 	if !members.Features.Has(Feature) {
-		// Require may fail, so this probe creates no series. And the feature is not required for a wrong target.
+		// A required feature can't be undone, so the target is probed first. That probe creates no series,
+		// because Require may fail.
 		if err := refuseUnlessOneWrites(s.probeAll(ctx, probeRequest{Target: p.Config, Create: true}, members.Members)); err != nil {
 			return nil, err
 		}
@@ -82,6 +83,7 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 	})
 }
 
+// refuseUnlessOneWrites returns an error if all probes have failed.
 func refuseUnlessOneWrites(probes []probe) error {
 	if slices.ContainsFunc(probes, probe.ok) {
 		return nil
@@ -97,7 +99,7 @@ func (r *record) set(settings Settings, series string, members *cluster.Status) 
 	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
 		r.Since = time.Now()
 	}
-	// After a change of the keys, the new ones alone must soon be enough for a restore.
+	// After a change of the keys, a full backup makes the new keys sufficient for a restore.
 	r.FullDue = r.FullDue || !r.On || !slices.Equal(settings.Recipients, r.Settings.Recipients)
 	if !r.On || settings.Config != r.Settings.Config {
 		r.Failures = nil
@@ -166,7 +168,7 @@ func (s *backups) tryConfiguration(ctx context.Context, settings Settings) error
 	})
 }
 
-// updateWhileOn is like update, but fails if backups are off. So nothing is proposed before the cluster
+// updateWhileOn is like update, but fails if backups are off. It therefore proposes nothing before the cluster
 // requires [Feature].
 func (s *backups) updateWhileOn(ctx context.Context, change func(*edit)) error {
 	if _, err := s.Node.ReadIndex(ctx); err != nil {
@@ -210,7 +212,7 @@ func (s *backups) serveDismiss(ctx context.Context, _ *http.Request) (any, error
 	return done, err
 }
 
-// serveJob returns a handler that requests the job that it selects from the record.
+// serveJob returns a handler that requests a job. job selects that job in the record.
 func (s *backups) serveJob(what string, job func(*record) *Job) admin.Func {
 	return func(ctx context.Context, _ *http.Request) (any, error) {
 		response := requested{Done: what + " is requested"}

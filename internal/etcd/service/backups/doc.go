@@ -7,7 +7,7 @@
 //
 //   - One ships the store's journal to the target and then trims it (ship.go).
 //   - The other takes and verifies full backups (full.go, verify.go), deletes expired files
-//     (expire.go) and looks for damage (scrub.go).
+//     (expire.go) and looks for damage (scrub.go, damage.go).
 //
 // Nothing depends on there being only one uploader. Files on the target are immutable, and their names
 // identify their content, so a replaced uploader can only add a redundant file. Its changes of the record

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// leftoverAge is the age after which the remains of an interrupted upload are deleted. A replaced uploader has
-// given up long before.
+// leftoverAge is the age at which the remains of an interrupted upload are deleted. A replaced uploader has
+// stopped long before that.
 const leftoverAge = 10 * time.Minute
 
 // expire deletes the files that the retention policy no longer needs. It is called only after a full backup was
 // verified, so a failed backup never causes a deletion.
 func (u *uploader) expire(ctx context.Context, verified *full) error {
-	if err := u.scrub(ctx, false); err != nil { // a kept file that is damaged must not count
+	if err := u.scrub(ctx, false); err != nil { // a damaged file must not be kept in place of an intact one
 		return err
 	}
 	if err := u.checkClocks(ctx, verified.Time); err != nil {
@@ -25,7 +25,7 @@ func (u *uploader) expire(ctx context.Context, verified *full) error {
 		return err
 	}
 	expired := series.Expired(u.policy.keep, verified.Name, u.isDamaged)
-	// The files are forgotten first, or the next uploader would report them as missing.
+	// The inventory is updated first. Otherwise the next uploader could report the deleted files as missing.
 	err = u.update(ctx, func(e *edit) {
 		for _, f := range expired {
 			if !isEmpty(f) && !f.Time.After(e.Inventory.Time) {

@@ -14,19 +14,19 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// takeFull uploads a full backup. The file appears only if no other member contradicts its hash.
+// takeFull uploads a full backup. It fails, and no file appears, if all members that respond have another hash.
 func (u *uploader) takeFull(ctx context.Context) error {
 	if err := u.readIndex(ctx); err != nil {
 		return err
 	}
-	_ = u.target.Clean(ctx, u.series, leftoverAge) // the remains may fill the target; expire reports an error
+	_ = u.target.Clean(ctx, u.series, leftoverAge) // leftovers may be filling the target; expire reports errors
 	if err := u.learnMarkers(ctx); err != nil {
 		return err
 	}
 	var taken full
 	err := u.view(ctx, func(ctx context.Context, v journal.View, r *record) error {
 		now := time.Now()
-		u.hurry.Store(true)
+		u.shipNow.Store(true)
 		st, err := v.State()
 		if err != nil {
 			return err
@@ -35,7 +35,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		defer others.stop()
 		file, summary, err := archive.WriteFull(ctx, u.target, v, archive.FullOptions{
 			WriteOptions: u.writeOptions(), Time: now, SizeHint: u.Store.Used(),
-			Progress: u.progressOf("uploading a full backup"),
+			Progress: u.beginWork("uploading a full backup"),
 			Confirm: func(s archive.Summary) (err error) {
 				taken.Agreed, err = others.confirm(s.Hash, max(time.Since(now), u.RequestTimeout))
 				return err
@@ -68,6 +68,7 @@ type memberHash struct {
 func (u *uploader) askForHash(ctx context.Context, at kv.KeysHash) *hashSurvey {
 	members := u.Node.Status()
 	others := reachableOthers(members)
+	// The leader is asked last.
 	if i := slices.IndexFunc(others, func(m cluster.MemberStatus) bool { return m.ID == members.Leader }); i >= 0 {
 		others[i], others[len(others)-1] = others[len(others)-1], others[i]
 	}
@@ -110,7 +111,7 @@ func (h *hashSurvey) confirm(sum uint32, timeout time.Duration) (member string, 
 				h.stop()
 				return r.member, nil
 			}
-			err = fmt.Errorf("its keys at revision %d differ from those of %s", h.revision, r.member)
+			err = fmt.Errorf("the keys at revision %d differ from those of %s", h.revision, r.member)
 		case <-deadline:
 			return "", err
 		}

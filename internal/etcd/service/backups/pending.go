@@ -19,7 +19,7 @@ func (s *backups) limitPending(ctx context.Context) {
 		if s.whyDrop(s.current(), s.journal.State()) == "" {
 			continue
 		}
-		// A member that is catching up sees a journal that has been trimmed since.
+		// A member that is catching up may see a journal that has already been trimmed.
 		if s.readIndex(ctx) != nil {
 			continue
 		}
@@ -49,7 +49,7 @@ func (s *backups) whyDrop(st *state, j *journal.State) string {
 	if st.policy.maxLoss == 0 {
 		return "changes are not shipped"
 	}
-	// History that is not compacted would be kept anyway. Only the entries themselves need more space then.
+	// The store keeps uncompacted history anyway, so until a compaction only the entries themselves cost space.
 	_, compacted := s.Store.Revision()
 	holdsHistory := compacted > j.StartRevision
 	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {
@@ -103,7 +103,7 @@ func (s *backups) whileSpaceLasts(ctx context.Context, read func(context.Context
 	return err
 }
 
-// readIndex waits until this member has applied all that was committed before the call.
+// readIndex waits until this member has applied every command that was committed before the call.
 func (s *backups) readIndex(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
 	defer cancel()

@@ -59,7 +59,7 @@ func (s *backups) probeAll(ctx context.Context, req probeRequest, members []clus
 				p.err = fmt.Errorf("the member or the target %s did not respond in time", req.Target.Location)
 			}
 		})
-		// Members that create the marker at the same time would each read their own.
+		// Until the marker exists, one member is asked at a time. Otherwise each could create and read its own.
 		select {
 		case <-marked:
 		case <-done:
@@ -124,7 +124,7 @@ func (r *record) setMarker(id cluster.NodeID, marker string) {
 	r.Markers[id] = marker
 }
 
-// isShared reports whether all members that have seen the target have seen the same one.
+// isShared reports whether all members have read the same marker.
 func isShared(markers map[cluster.NodeID]string) bool {
 	return len(slices.Compact(slices.Collect(maps.Values(markers)))) <= 1
 }
@@ -132,8 +132,8 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the target's directory. If the member or two others have
-// seen it, a missing directory means that a file system is not mounted.
+// mayCreate reports whether a member may create the target's directory. It may not if it has used the directory
+// before, or if other members share the directory. A missing directory then means that a disk is not mounted.
 func (r *record) mayCreate(id cluster.NodeID) bool {
 	return r.Markers[id] == "" && (len(r.Markers) < 2 || !isShared(r.Markers))
 }

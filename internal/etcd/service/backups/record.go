@@ -17,21 +17,21 @@ import (
 // Feature is required before a cluster's backups are first set. It covers the journal and the record.
 const Feature cluster.Feature = "backup"
 
-// record is the replicated state of the service. It is stored as JSON in [journal.State]. Members of
-// different releases rewrite it, so a new field that must not get lost needs a new feature.
+// record is the replicated state of the service. It is stored as JSON in [journal.State]. A member of an older
+// release drops unknown fields when it updates the record, so a new field that must be kept needs a new feature.
 type record struct {
 	On       bool      `json:"on"`
 	Settings Settings  `json:"settings"`
 	Since    time.Time `json:"since"` // when backups to this target began
 	// Configuration is the checksum of the settings that a member has last applied from its configuration.
 	Configuration string `json:"configuration,omitempty"`
-	Configured    bool   `json:"configured,omitempty"` // these settings are still in effect
+	Configured    bool   `json:"configured,omitempty"` // no operator has overridden them since
 
 	Series string `json:"series"`
 	Owner  string `json:"owner"` // the cluster and generation for which Series was chosen
 
 	Uploader cluster.NodeID `json:"uploader"`
-	Epoch    uint64         `json:"epoch"` // rises whenever the uploader must start again
+	Epoch    uint64         `json:"epoch"` // increases with each change of the uploader, settings or series
 
 	progress
 
@@ -54,7 +54,7 @@ type progress struct {
 
 	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet
 	Verified *full `json:"verified,omitempty"` // the newest verified full backup
-	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed before its time
+	FullDue  bool  `json:"full_due,omitempty"` // a full backup is needed at once
 
 	Inventory inventory        `json:"inventory"`
 	Damage    []damage         `json:"damage,omitempty"`
@@ -80,11 +80,11 @@ type full struct {
 	Position journal.Position `json:"position"`
 	Summary  archive.Summary  `json:"summary"`
 	Agreed   string           `json:"agreed,omitempty"` // name of another member that has the same hash
-	Job      uint64           `json:"job"`              // the last request for a backup that this one fulfills
+	Job      uint64           `json:"job"`              // number of the last request that this backup fulfills
 	Took     time.Duration    `json:"took"`
 }
 
-// task names a part of the uploader's work, in the form in which messages use it.
+// task is a part of the uploader's work. Its value completes the message "MEMBER can't …".
 type task string
 
 const (
@@ -130,7 +130,7 @@ func (r *record) endsGap(f *full) bool {
 	return f != nil && f.Position.Seq >= r.ChainStart
 }
 
-// nextFull returns when the next full backup is due. That is now or earlier if it is needed at once.
+// nextFull returns the time at which the next full backup is due. The result may be in the past.
 func (r *record) nextFull(every time.Duration, now time.Time) time.Time {
 	last := r.newest()
 	if r.FullDue || !r.endsGap(last) || r.NowJob.Requested > max(r.NowJob.Done, last.Job) {
@@ -145,7 +145,7 @@ func (r *record) nextFull(every time.Duration, now time.Time) time.Time {
 	return last.Time.Add(every)
 }
 
-// startSeries makes the record that of a new, empty series.
+// startSeries switches to the series with the given name, and discards the progress.
 func (r *record) startSeries(name string, st *cluster.Status) {
 	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), time.Now(), progress{}
 	r.Epoch++
@@ -158,7 +158,7 @@ func newSeriesName(st *cluster.Status) string {
 	return archive.SeriesName(st.Cluster, st.ClusterID.String())
 }
 
-// end records the result of the requests up to number n, unless they have ended.
+// end records the result of the requests up to number n, unless they have ended already.
 func (j *Job) end(n uint64, result string, err error) {
 	if n <= j.Done {
 		return
@@ -212,7 +212,7 @@ type edit struct {
 	trim    uint64         // see journal.Command
 }
 
-// update calls change with a copy of the record, and replicates the result unless it is the same. It calls
+// update calls change with a copy of the record, and replicates the copy if it was modified. It calls
 // change again if another member has changed the record meanwhile.
 func (s *backups) update(ctx context.Context, change func(*edit) error) error {
 	for {

@@ -22,14 +22,15 @@ import (
 	"github.com/musterhq/muster/internal/etcd/target"
 )
 
-// request is a request between members. One field is set. The names of files are relative to the series.
+// request is a request between members. One field is set; its comment names the type of the response.
+// The names of files are relative to the series.
 type request struct {
-	Probe *probeRequest `json:"probe,omitempty"` // for a probeResponse
-	Work  bool          `json:"work,omitempty"`  // for a *Work
-	Clock bool          `json:"clock,omitempty"` // for a time.Time
-	List  bool          `json:"list,omitempty"`  // for a Listing
-	Files *filesRequest `json:"files,omitempty"` // for a page
-	File  *fileRequest  `json:"file,omitempty"`  // for a chunk
+	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
+	Work  bool          `json:"work,omitempty"`  // *Work
+	Clock bool          `json:"clock,omitempty"` // time.Time
+	List  bool          `json:"list,omitempty"`  // Listing
+	Files *filesRequest `json:"files,omitempty"` // page
+	File  *fileRequest  `json:"file,omitempty"`  // chunk
 }
 
 type filesRequest struct {

@@ -30,15 +30,15 @@ func (u *uploader) scrubInterval() time.Duration {
 	return min(u.policy.every, 15*time.Second*time.Duration(1+len(u.files)/1000))
 }
 
-// scrub looks for missing and damaged files. It reads the files that are new or were rewritten, and of the
-// others those that are due, or all.
+// scrub looks for missing and damaged files. It reads all new and rewritten files, and some of the unchanged
+// ones. If all is set, it reads every file.
 func (u *uploader) scrub(ctx context.Context, all bool) error {
 	before, began := u.current(), time.Now()
 	series, err := u.listExpecting(ctx, func(s *archive.Series) bool { return len(u.findMissing(before, s)) == 0 })
 	if err != nil {
 		return err
 	}
-	if st := u.current(); st.Marker != before.Marker {
+	if st := u.current(); st.Marker != before.Marker { // list may have reset the inventory
 		before = st
 	}
 	listed, found := filesByName(series), u.findMissing(before, series)
@@ -46,7 +46,7 @@ func (u *uploader) scrub(ctx context.Context, all bool) error {
 	due := u.dueFiles(before, listed, all)
 	progress := func(int) {}
 	if all {
-		progress = u.progressOf("reading all files back")
+		progress = u.beginWork("reading all files back")
 	}
 	for i, f := range due {
 		progress(100 * i / len(due))
@@ -98,10 +98,10 @@ const (
 	scrubPeriod        = 24 * time.Hour
 	scrubBytesPerSec   = 32 << 10
 	scrubBytesPerEvery = 64 << 20 // in each period between two full backups
-	scrubFileCost      = 64 << 10 // the least that a file counts for, because each needs a request
+	scrubFileCost      = 64 << 10 // minimum cost of a file, because each needs a request
 )
 
-// dueFiles returns the listed files that are to be read now.
+// dueFiles returns the listed files that the scrub should read now. It adds the others to u.files.
 func (u *uploader) dueFiles(st *state, listed map[string]archive.File, all bool) (due []archive.File) {
 	cost := func(f archive.File) float64 { return float64(max(f.Size, scrubFileCost)) }
 	reported := map[string]string{}
@@ -113,10 +113,12 @@ func (u *uploader) dueFiles(st *state, listed map[string]archive.File, all bool)
 	for name, f := range listed {
 		known := u.files[name]
 		tag, isReported := reported[name]
+		isNew := known == nil && f.Time.After(st.Inventory.Time)
+		rewritten := known != nil && known.File.File != f.File
+		mayBeRepaired := isReported && tag != f.Tag && (known == nil || known.Tag != f.Tag)
 		switch {
 		case st.Uploaded != nil && name == st.Uploaded.Name: // verifyUploaded reads it
-		case all, isReported && tag != f.Tag && (known == nil || known.Tag != f.Tag),
-			known == nil && f.Time.After(st.Inventory.Time), known != nil && known.File.File != f.File:
+		case all, isNew, rewritten, mayBeRepaired:
 			due = append(due, f)
 		default:
 			if known == nil {
@@ -128,14 +130,14 @@ func (u *uploader) dueFiles(st *state, listed map[string]archive.File, all bool)
 	}
 	if !u.scrubbed.IsZero() {
 		rate := max(total/scrubPeriod.Seconds(), scrubBytesPerSec, scrubBytesPerEvery/u.policy.every.Seconds())
-		u.credit = min(u.credit+rate*time.Since(u.scrubbed).Seconds(), total)
+		u.rereadBudget = min(u.rereadBudget+rate*time.Since(u.scrubbed).Seconds(), total)
 	}
 	slices.SortFunc(others, func(a, b *knownFile) int { return cmp.Or(a.read.Compare(b.read), a.Time.Compare(b.Time)) })
 	for _, f := range others {
-		if u.credit < cost(f.File) {
+		if u.rereadBudget < cost(f.File) {
 			break
 		}
-		due, u.credit = append(due, f.File), u.credit-cost(f.File)
+		due, u.rereadBudget = append(due, f.File), u.rereadBudget-cost(f.File)
 	}
 	return due
 }

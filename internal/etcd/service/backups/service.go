@@ -57,13 +57,13 @@ func Service(m *service.Member, configured *Settings, disk func() admin.DiskUsag
 	}
 }
 
-// The loops of the service look at the record at these intervals.
+// These are the intervals at which the loops of the service read the record.
 const (
 	pollWhileOn  = 50 * time.Millisecond
 	pollWhileOff = 500 * time.Millisecond
 )
 
-// poll waits until a loop should look at the record again, and reports whether it should go on.
+// poll waits until a loop should read the record again. It returns false if ctx has ended.
 func (s *backups) poll(ctx context.Context) bool {
 	interval := pollWhileOff
 	if s.journal.State().On {
@@ -95,7 +95,7 @@ func (s *backups) uploadWhileChosen(ctx context.Context) {
 	}
 }
 
-// backoff is the pause after failures, which doubles with each.
+// backoff is a pause that doubles with each failure.
 type backoff struct {
 	pause time.Duration
 	until time.Time

@@ -21,7 +21,7 @@ const (
 type shipper struct {
 	*uploader
 	last    archive.File // the last file that this shipper has written
-	backlog bool         // the last file did not take all pending changes
+	backlog bool         // more changes were pending than fit in the last file
 }
 
 // shipContinuously ships the changes twice in each period of the maximum loss. The other half of the
@@ -32,7 +32,8 @@ func (u *uploader) shipContinuously(ctx context.Context) {
 	var began time.Time
 	for u.poll(ctx) {
 		large := u.journal.State().Bytes >= min(earlyBytes, u.policy.MaxPending/4)
-		if retry.over() && (u.hurry.Swap(false) || s.backlog || large || retry.pause > 0 || time.Since(began) >= u.policy.maxLoss/2) {
+		due := s.backlog || large || retry.pause > 0 || time.Since(began) >= u.policy.maxLoss/2
+		if retry.over() && (u.shipNow.Swap(false) || due) {
 			began = time.Now()
 			_ = u.attempt(ctx, taskShip, &retry, s.ship)
 		}
@@ -43,7 +44,7 @@ func (u *uploader) shipContinuously(ctx context.Context) {
 // to a restore that there is no gap up to its time.
 func (s *shipper) ship(ctx context.Context) error {
 	until := time.Now()
-	quorumErr := s.readIndex(ctx) // the view then has everything that was acknowledged before until
+	quorumErr := s.readIndex(ctx) // the view then has every write acknowledged before the time above
 	var file archive.File
 	err := s.view(ctx, func(ctx context.Context, v journal.View, r *record) (err error) {
 		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, Now: time.Now(), MaxBytes: maxFileBytes}
@@ -52,7 +53,8 @@ func (s *shipper) ship(ctx context.Context) error {
 		}
 		j := v.Journal()
 		if quorumErr != nil {
-			// The cluster may be lost for good, so what this member has is shipped once. It may not be everything.
+			// The quorum may never return, so this member ships its changes once. Other members may have more,
+			// so the file must not claim to be complete up to a later time.
 			if r.Shipped == nil || j.End == j.Start || s.last.Name != "" && s.last.From == j.Start {
 				return quorumErr
 			}
@@ -111,5 +113,5 @@ func (u *uploader) awaitShipped(ctx context.Context, at journal.Position) error 
 	}
 }
 
-// isEmpty reports whether f is a file of changes that has none.
+// isEmpty reports whether f is a file of changes without entries.
 func isEmpty(f archive.File) bool { return !f.Full && f.From == f.To }

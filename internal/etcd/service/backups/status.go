@@ -67,7 +67,7 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	if !st.On {
 		return reasons
 	}
-	shared := len(reasons)
+	local := len(reasons) // the reasons from here on are about the uploader
 	for _, t := range tasks {
 		if f, failed := st.Failures[t]; failed {
 			reasons = append(reasons, diagnose.BackupFailing(f.Member, string(t), f.Error))
@@ -95,14 +95,14 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 		}
 		reasons = append(reasons, diagnose.BackupDamaged(text))
 	}
-	for i := range reasons[shared:] {
-		reasons[shared+i].Peer = st.Uploader
+	for i := range reasons[local:] {
+		reasons[local+i].Peer = st.Uploader
 	}
 	return reasons
 }
 
-// lateness is added to each limit, for a change of the uploader and for clocks that differ.
-const lateness = 3 * time.Second
+// overdueMargin is added to each deadline, to allow for a change of the uploader and for clock skew.
+const overdueMargin = 3 * time.Second
 
 // fullIsLate reports whether the next full backup should have been verified by now.
 func (st *state) fullIsLate(now time.Time) bool {
@@ -113,7 +113,7 @@ func (st *state) fullIsLate(now time.Time) bool {
 			last = f.Time
 		}
 	}
-	return now.Sub(last) > st.policy.every+grace+lateness
+	return now.Sub(last) > st.policy.every+grace+overdueMargin
 }
 
 // shippedUntil returns the time up to which the changes are on the target, or when shipping began.
@@ -124,9 +124,9 @@ func (r *record) shippedUntil() time.Time {
 	return r.Since
 }
 
-// shippingIsLate reports whether more than the maximum loss is not on the target.
+// shippingIsLate reports whether the newest state on the target is older than the maximum loss.
 func (st *state) shippingIsLate(now time.Time) bool {
-	return st.policy.maxLoss > 0 && now.Sub(st.shippedUntil()) > st.policy.maxLoss+lateness
+	return st.policy.maxLoss > 0 && now.Sub(st.shippedUntil()) > st.policy.maxLoss+overdueMargin
 }
 
 // formatTime formats a time for a message, in a form that --at accepts. It is the same on all members.

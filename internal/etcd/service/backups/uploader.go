@@ -1,11 +1,9 @@
 package backups
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,7 +12,6 @@ import (
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/etcd/target"
-	"github.com/musterhq/muster/internal/wait"
 )
 
 // uploader does the work of the uploading member during one epoch of the record.
@@ -25,15 +22,15 @@ type uploader struct {
 	series string
 	self   cluster.Member
 
-	target target.Target // set before opened is closed
-	opened chan struct{}
-	work   atomic.Pointer[Work] // nil: nothing long
-	hurry  atomic.Bool          // ship the pending changes now
+	target  target.Target // set before opened is closed
+	opened  chan struct{}
+	work    atomic.Pointer[Work] // nil: no long task is running
+	shipNow atomic.Bool          // makes the shipper ship the pending changes at once
 
-	// Only maintain uses these.
-	files    map[string]*knownFile
-	scrubbed time.Time // when the files were last listed
-	credit   float64   // bytes that the next scrub may read again
+	// Only the goroutine of maintain uses these fields.
+	files        map[string]*knownFile
+	scrubbed     time.Time // when the files were last listed
+	rereadBudget float64   // bytes of unchanged files that the next scrub may read
 }
 
 func newUploader(s *backups, st *state) *uploader {
@@ -48,7 +45,7 @@ var (
 	errMigrating = errors.New("backups wait until the migration from etcd has finished")
 )
 
-// run works until ctx ends.
+// run opens the target, and then takes backups until ctx ends.
 func (u *uploader) run(ctx context.Context) {
 	var retry backoff
 	for !retry.over() || u.attempt(ctx, taskOpen, &retry, u.open) != nil {
@@ -71,7 +68,7 @@ func (u *uploader) run(ctx context.Context) {
 func (u *uploader) maintain(ctx context.Context) {
 	var fullRetry, verifyRetry, scrubRetry, expireRetry backoff
 	var expiredFor string // the verified backup after which files were last expired
-	var requests uint64   // for jobs of both kinds
+	var requests uint64   // number of requests for jobs of both kinds
 	for u.poll(ctx) {
 		st, now := u.current(), time.Now()
 		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // an operator's request ends the pauses
@@ -100,7 +97,7 @@ func (u *uploader) maintain(ctx context.Context) {
 	}
 }
 
-// attempt runs a task, and records in the record whether it has failed. After a failure it starts a pause in retry.
+// attempt runs a task, and stores in the record whether it has failed. A failure starts the next pause of retry.
 func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(context.Context) error) error {
 	before, began := u.current(), time.Now()
 	err := do(ctx)
@@ -113,7 +110,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 		if !failedBefore {
 			return nil
 		}
-		u.Log.Info("backups work again", "task", string(t))
+		u.Log.Info("a backup task works again", "task", string(t))
 		return u.update(ctx, func(e *edit) { delete(e.Failures, t) })
 	}
 	switch took := time.Since(began); {
@@ -125,7 +122,7 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 		retry.failed(max(time.Second, took), max(min(u.policy.every, 30*time.Second), took))
 	}
 	if !failedBefore {
-		u.Log.Warn("a backup has failed and will be retried", "task", string(t), "err", err)
+		u.Log.Warn("a backup task has failed and will be retried", "task", string(t), "err", err)
 	}
 	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
 		if e.Failures == nil {
@@ -151,7 +148,8 @@ func (u *uploader) update(ctx context.Context, change func(*edit)) error {
 	})
 }
 
-// view calls read with a view of the store and with the record in that view, unless the store must not be backed up.
+// view calls read with a view of the store and with the record in that view. It returns an error if this member's
+// data is known to be wrong, during a migration, and if this uploader has been replaced.
 func (u *uploader) view(ctx context.Context, read func(context.Context, journal.View, *record) error) error {
 	if err := u.CheckData(); err != nil {
 		return err
@@ -171,127 +169,12 @@ func (u *uploader) view(ctx context.Context, read func(context.Context, journal.
 	})
 }
 
-// progressOf returns a function that reports the progress of long work.
-func (u *uploader) progressOf(what string) func(percent int) {
+// beginWork shows a long task in the status, and returns the function that reports its progress.
+func (u *uploader) beginWork(what string) func(percent int) {
 	u.work.Store(&Work{What: what})
 	return func(percent int) { u.work.Store(&Work{What: what, Percent: percent}) }
 }
 
 func (u *uploader) writeOptions() archive.WriteOptions {
 	return archive.WriteOptions{Series: u.series, Recipients: u.policy.Recipients}
-}
-
-// open opens the target, and finds out whether the series can be continued there.
-func (u *uploader) open(ctx context.Context) (err error) {
-	if err := u.readIndex(ctx); err != nil { // a restarted member may have been replaced long ago
-		return err
-	}
-	st := u.current()
-	if st.Epoch != u.epoch {
-		return errReplaced
-	}
-	u.target, err = target.Open(ctx, u.policy.Config, target.Options{Create: st.mayCreate(u.self.ID), DataDir: u.DataDir})
-	if err != nil {
-		return err
-	}
-	if _, err = u.list(ctx); err != nil {
-		u.target.Close()
-	}
-	return err
-}
-
-// list lists the series, after it has checked that this is still the cluster's own.
-func (u *uploader) list(ctx context.Context) (*archive.Series, error) {
-	series, err := archive.ReadSeries(ctx, u.target, u.series)
-	if err != nil {
-		return nil, err
-	}
-	foreign, err := u.findForeign(ctx, series)
-	if err != nil {
-		return nil, err
-	}
-	if foreign == "" {
-		return series, u.checkMarker(ctx)
-	}
-	u.Log.Warn("another copy of this cluster has written to its backups, so this cluster starts a new series", "file", foreign)
-	members := u.Node.Status()
-	if err := u.update(ctx, func(e *edit) { e.startSeries(newSeriesName(members), members) }); err != nil {
-		return nil, err
-	}
-	return nil, errReplaced
-}
-
-// listExpecting is like list. If expected returns false for the result, it lists once more after a pause,
-// because a listing may lag behind the writes, for example on a network file system.
-func (u *uploader) listExpecting(ctx context.Context, expected func(*archive.Series) bool) (*archive.Series, error) {
-	series, err := u.list(ctx)
-	if err != nil || expected(series) {
-		return series, err
-	}
-	if err := wait.Sleep(ctx, min(maxListingLag, u.policy.every, cmp.Or(u.policy.maxLoss, maxListingLag))); err != nil {
-		return nil, err
-	}
-	return u.list(ctx)
-}
-
-// maxListingLag is how long a new file may be absent from a listing before it counts as missing.
-const maxListingLag = 5 * time.Second
-
-// findForeign returns the name of a file that holds a state which this cluster never had, or "". There are such
-// files if the members' disks were copied or put back, and the other copy has written more.
-func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (name string, err error) {
-	if err := u.readIndex(ctx); err != nil { // the journal then reaches all files that this cluster has written
-		return "", err
-	}
-	err = u.journal.View(ctx, func(ctx context.Context, v journal.View) error {
-		j := v.Journal()
-		unmatched, last := map[journal.Position]string{}, j.Start.Seq
-		for _, files := range [][]archive.File{series.Fulls, series.Changes} {
-			for _, f := range files {
-				if f.To.Seq >= j.Start.Seq && f.To != j.Start {
-					unmatched[f.To], last = f.Name, max(last, f.To.Seq)
-				}
-			}
-		}
-		if len(unmatched) == 0 {
-			return nil
-		}
-		err := v.Entries(ctx, j.Start.Seq, min(last, j.End.Seq), func(e *journal.Entry) error {
-			delete(unmatched, e.Position)
-			return nil
-		}, nil)
-		for _, name = range unmatched {
-			break
-		}
-		return err
-	})
-	return name, err
-}
-
-// checkMarker records which copy of the target this member sees. If the last uploader has seen another, the
-// files there are of no use here, so a full backup is due.
-func (u *uploader) checkMarker(ctx context.Context) error {
-	marker, _, err := archive.Mark(ctx, u.target, u.series)
-	if err != nil {
-		return err
-	}
-	members := u.Node.Status()
-	return u.update(ctx, func(e *edit) {
-		old := e.Markers[u.self.ID]
-		maps.DeleteFunc(e.Markers, func(id cluster.NodeID, _ string) bool {
-			_, exists := members.Member(id)
-			return !exists
-		})
-		for id, m := range e.Markers {
-			if m == old { // the members that shared the old marker share the new one
-				e.Markers[id] = marker
-			}
-		}
-		e.setMarker(u.self.ID, marker)
-		// If this member has seen the last marker itself, then that was deleted. The scrub finds what else is missing.
-		if marker != e.Marker && (old == "" || old != e.Marker) {
-			e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: time.Now(), Seq: e.journal.Start.Seq}
-		}
-		e.Marker = marker
-	})
 }

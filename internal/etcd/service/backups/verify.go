@@ -52,7 +52,8 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 	})
 }
 
-// verifyFull restores a full backup if this member can, and otherwise reads it. It returns what was checked.
+// verifyFull restores a full backup if this member can, and otherwise verifies only its checksum. It returns a
+// description of what was checked.
 func (u *uploader) verifyFull(ctx context.Context, f *full, file archive.File) (checked string, err error) {
 	hash := "the hash of " + f.Member
 	if f.Agreed != "" {
@@ -65,14 +66,15 @@ func (u *uploader) verifyFull(ctx context.Context, f *full, file archive.File) (
 		if !errors.Is(err, syscall.ENOSPC) {
 			return "read back, restored and compared with " + hash, err
 		}
-		obstacle = "the disk of " + u.self.Name + " has no room for that"
+		obstacle = "the disk of " + u.self.Name + " has too little free space"
 	}
-	u.progressOf("reading a full backup back")
+	u.beginWork("reading a full backup back")
 	summary, err := archive.Check(ctx, u.target, file)
 	if err == nil && summary != f.Summary {
 		err = fmt.Errorf("%w: %s is not the file that was uploaded", archive.ErrDamaged, file.Name)
 	}
-	return fmt.Sprintf("written from data with %s, read back and compared with its checksum; not restored, because %s", hash, obstacle), err
+	const text = "written from data with %s, read back and compared with its checksum; not restored, because %s"
+	return fmt.Sprintf(text, hash, obstacle), err
 }
 
 // restoreAndCompare restores the state at a position in a scratch directory, and compares its hash with want.
@@ -81,8 +83,8 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 	if err != nil {
 		return archive.Verified{}, err
 	}
-	defer func() { _ = os.RemoveAll(scratch) }() // the next start removes what is left
-	opt := archive.ReadOptions{Progress: u.progressOf("restoring a backup to verify it")}
+	defer func() { _ = os.RemoveAll(scratch) }() // after an error, the member removes it when it next starts
+	opt := archive.ReadOptions{Progress: u.beginWork("restoring a backup to verify it")}
 	v, err := archive.Verify(ctx, u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
 	if err == nil && (v.Position != at || v.Hash.Sum != want) {
 		err = fmt.Errorf("%w: revision %d has the hash %08x when it is restored, but %08x in the cluster",
@@ -150,13 +152,13 @@ func (u *uploader) hashAndShip(ctx context.Context) (at journal.Position, hash u
 	}
 	err = u.view(ctx, func(ctx context.Context, v journal.View, _ *record) (err error) {
 		at = v.Journal().End
-		u.hurry.Store(true)
-		hash, err = v.Versions(ctx, func(etcdsnap.Change) error { return nil }, u.progressOf("computing the cluster's hash"))
+		u.shipNow.Store(true)
+		hash, err = v.Versions(ctx, func(etcdsnap.Change) error { return nil }, u.beginWork("computing the cluster's hash"))
 		return err
 	})
 	if err != nil {
 		return at, 0, err
 	}
-	u.progressOf("shipping the pending changes")
+	u.beginWork("shipping the pending changes")
 	return at, hash, u.awaitShipped(ctx, at)
 }
