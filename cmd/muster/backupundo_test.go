@@ -7,8 +7,11 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/journal"
 )
 
 func TestUndoOfADeleteJustAfterIt(t *testing.T) {
@@ -118,16 +121,23 @@ func TestOnlyYesConfirms(t *testing.T) {
 	}
 }
 
-// A full backup reaches the target before the changes that lead to it. That is no gap.
+// A full backup can reach the target before the changes that lead to it. That is no gap.
 func TestUndoWaitsForChangesThatAFullBackupHasOvertaken(t *testing.T) {
-	t.Parallel()
-	o, _ := backedUp(t, t.TempDir(), "--max-loss 2s")
-	o.try(exit.OK, "put /a 1")
-	undo := "backup undo --all --yes --at " + instant()
-	o.try(exit.OK, "del /a")
-	o.try(exit.OK, "backup now")
-	o.try(exit.OK, undo, "Wrote 1 of 1")
-	o.has("/a 1")
+	second := func(n int64) time.Time { return time.Unix(1e9+n, 0) }
+	file := func(from, to int64) archive.File { // position, revision and second are the same number
+		return archive.File{
+			Full: from == to, From: journal.Position{Seq: uint64(from)}, To: journal.Position{Seq: uint64(to)},
+			Revision: to, Time: second(to),
+		}
+	}
+	series := &archive.Series{Fulls: []archive.File{file(1, 1), file(5, 5)}, Changes: []archive.File{file(1, 3)}}
+	for n, want := range map[int64]bool{2: true, 3: true, 4: false, 5: true, 6: false} {
+		for _, at := range []archive.Moment{{Time: second(n)}, {Revision: n}} {
+			if got := (&backupSource{series: series, moment: at}).shipped(); got != want {
+				t.Errorf("%+v: shipped is %t, want %t", at, got, want)
+			}
+		}
+	}
 }
 
 // A time in whole seconds can select a later full backup, which may already have the mistake.
