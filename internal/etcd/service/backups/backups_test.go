@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/etcd/archive"
@@ -290,6 +291,22 @@ func TestCopyOfAClusterStartsItsOwnSeries(t *testing.T) {
 		if v, err := c.restore(series, revision); err != nil || v.Keys != keys {
 			t.Errorf("%s: %+v, %v; want %d keys", series, v, err, keys)
 		}
+	}
+}
+
+// The lost members may have shipped changes that the survivor lacks.
+func TestReformedClusterStartsItsOwnSeries(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	original := c.set(c.settings()).Series
+	c.stop(0)
+	_, err := muster.ForceNew(c.configs[0].Node.DataDir, muster.ForceNewOptions{})
+	c.check(err)
+	c.start(0)
+	st := c.await("a new series", func(st backups.Status) bool { return st.OK && st.Series != original })
+	revision := c.put("a", "")
+	c.awaitShipped(revision)
+	if v, err := c.restore(st.Series, revision); err != nil || v.Keys != 1 {
+		t.Errorf("%+v, %v", v, err)
 	}
 }
 
