@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"io"
+	"os"
+	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/spf13/cobra"
@@ -37,6 +39,8 @@ times the size of all keys and values.`,
 				return errSnapshotToTerminal
 			}
 		} else if err := checkSnapshotName(result.File, *overwrite); err != nil {
+			return err
+		} else if _, err := os.Stat(filepath.Dir(result.File)); err != nil { // before the long work, not after it
 			return err
 		}
 		a.warnUncompressed(result.File)

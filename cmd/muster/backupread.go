@@ -90,14 +90,38 @@ func (b *backupSource) read(ctx context.Context, restore func(archive.ReadOption
 	if errors.Is(err, archive.ErrNoKey) {
 		return exit.WithHint(err, "Give the file with its private key: --identity FILE, or "+identityVariable+".")
 	}
+	if errors.Is(err, archive.ErrNoRestorePoint) {
+		return exit.WithHint(err, b.hintForMissingMoment())
+	}
 	return err
+}
+
+// hintForMissingMoment says what to try if the series can't restore the moment.
+func (b *backupSource) hintForMissingMoment() string {
+	at, windows := b.moment, b.series.Windows()
+	if len(windows) == 0 {
+		return "This series has no full backup that can be restored."
+	}
+	first, last := windows[0].First, windows[len(windows)-1].Last
+	tooEarly := !at.Time.IsZero() && at.Time.Before(first.Time) || at.Revision > 0 && at.Revision < first.Revision
+	switch {
+	case time.Until(at.Time) > time.Second:
+		return "That time is in the future. Check its zone and date: a time without a date is today, unless you add 'yesterday'."
+	case at.Time.After(last.Time) || at.Revision > last.Revision:
+		return fmt.Sprintf("For the last restore point, use --at-revision %d.", last.Revision)
+	case tooEarly && !b.direct():
+		return "Only the cluster's current series was read, as the uploading member sees it. For the backups from before a restore or\n" +
+			"`muster recover force-new`, or those in another member's directory, add --from TARGET."
+	}
+	return "To use a restore point that is named above, give its revision with --at-revision."
 }
 
 // inScratch calls use with a new directory below --temp-dir, and removes the directory.
 func (b *backupSource) inScratch(use func(dir string) error) error {
+	const hint = "--temp-dir names another place for temporary files."
 	dir, err := os.MkdirTemp(b.tempDir, "muster-backup-")
 	if err != nil {
-		return exit.WithHint(err, "--temp-dir names another place for temporary files.")
+		return exit.WithHint(err, hint)
 	}
 	err = use(dir)
 	if err := os.RemoveAll(dir); err != nil {

@@ -144,6 +144,8 @@ func (u *undoRun) printResult() error {
 		if err := u.writeJSON(w); err != nil {
 			return err
 		}
+	case r.Plan == undo.Counts{} && !u.all: // probably a mistyped prefix
+		fmt.Fprintf(w, "\nThere is nothing to change: no key begins with %q, neither now nor at that moment.\n", u.prefix)
 	case r.Plan.Writes() == 0:
 		fmt.Fprintln(w, "\nThere is nothing to change.")
 	case u.dryRun:

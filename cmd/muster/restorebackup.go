@@ -41,6 +41,9 @@ type restoredBackup struct {
 	BumpRevision  int64  `json:"bump_revision"`
 	MarkCompacted bool   `json:"mark_compacted"`
 	Command       string `json:"command"` // restores the same state on another machine
+
+	// BackupsEnd is the time up to which the backups have all writes. It is set only if no moment was given.
+	BackupsEnd time.Time `json:"backups_end,omitzero"`
 }
 
 // restoreBackup runs `muster restore --from`. given holds the values of the flags that a snapshot has too.
@@ -78,7 +81,10 @@ func (a *app) restoreBackup(cmd *cobra.Command, out *output, source *backupSourc
 		return err
 	}
 	r.Command = r.commandForOthers(source)
-	return out.print(r, func(w io.Writer) { r.print(w, given.Node.Seeds) })
+	if len(source.momentFlags()) == 0 {
+		r.BackupsEnd = source.newest().Time
+	}
+	return out.print(r, func(w io.Writer) { r.print(w, given.Node.Seeds, r.BumpRevision+source.series.Bump()) })
 }
 
 // commandForOthers returns a command that restores the same state, whatever the time, zone and working
@@ -106,8 +112,12 @@ func (r *restoredBackup) commandForOthers(b *backupSource) string {
 	return strings.Join(args, " ")
 }
 
-func (r *restoredBackup) print(w io.Writer, seeds string) {
+// print describes the restore and the next steps. nextBump is the bump for another restore from the same series.
+func (r *restoredBackup) print(w io.Writer, seeds string, nextBump int64) {
 	r.restorePoint.print(w)
+	if !r.BackupsEnd.IsZero() {
+		printField(w, "backups end", "%s; any later writes are missing", withZones(r.BackupsEnd.Local()))
+	}
 	switch next := r.Revision + r.BumpRevision; {
 	case r.BumpRevision > 0 && r.MarkCompacted:
 		printField(w, "continues", "from revision %d without history, so that clients read everything again", next)
@@ -124,4 +134,8 @@ Leave the data directories of the other machines empty, or run this command on t
 `, r.Dir, r.Name, r.ID, r.Cluster, r.Command)
 	printHowToStart(w, r.Restoration, seeds, "A backup")
 	fmt.Fprintln(w, "The new cluster has no backup settings: run `muster backup set`, unless its configuration has them.")
+	if r.BumpRevision > 0 {
+		// The default bump depends only on the series, so that all machines agree. A second restore would reuse the revisions.
+		printf(w, "If clients use this cluster and you then restore again, add --bump-revision %d, or they may not notice.\n", nextBump)
+	}
 }
