@@ -318,11 +318,13 @@ func (s *Server) Alive(ctx context.Context) error { return s.node.Alive(ctx) }
 // Stop stops the server. The node transfers leadership, and requests in flight may
 // finish until ctx ends. Idle streams, and responses that clients don't read, are
 // ended within a second. Requests to Config.HTTPHandlers get at most
-// Config.RequestTimeout. The node remains a member.
+// Config.RequestTimeout. The member that uploads backups takes up to two seconds to ship
+// the last changes. The node remains a member.
 func (s *Server) Stop(ctx context.Context) error {
 	s.leaving.Store(true)
 	s.node.HandOver(ctx) // before requests are refused, so that clients lose no time
 	s.drain(ctx)
+	s.services.Flush(ctx)
 	err := s.node.Stop(ctx)
 	<-s.done
 	return err

@@ -40,6 +40,9 @@ type Service struct {
 	Run func(ctx context.Context)
 	// Lead runs in each term in which this member leads; see [muster.Node.Lead].
 	Lead func(ctx context.Context, term uint64)
+	// Flush is called when the member stops in an orderly way, after the requests of clients have ended.
+	// The node still runs, but may have no quorum. Flush must return within a few seconds.
+	Flush func(ctx context.Context)
 	// Close is called when Run, Lead and the requests of clients have ended.
 	Close func()
 
@@ -105,6 +108,15 @@ func (m *Member) Start(requests *muster.RequestMux, routes *admin.Handler) {
 		}
 		if s.Lead != nil {
 			m.running.Go(func() { _ = m.Node.Lead(m.Context, s.Lead) }) // it returns when the node stops
+		}
+	}
+}
+
+// Flush calls the Flush function of each service.
+func (m *Member) Flush(ctx context.Context) {
+	for _, s := range m.Services {
+		if s.Flush != nil {
+			s.Flush(ctx)
 		}
 	}
 }

@@ -357,6 +357,40 @@ func TestConfigurationIsAppliedOnce(t *testing.T) {
 	c.await("the changed configuration", func(st backups.Status) bool { return st.Configured && st.Settings.Every == "3h" })
 }
 
+func TestLastChangesAreShipped(t *testing.T) {
+	stopUploader := func(c *cluster, uploader int) { c.check(c.servers[uploader].Stop(c.context())) }
+	for name, end := range map[string]func(c *cluster, uploader int){
+		"at a stop": stopUploader,
+		"at a stop without a quorum": func(c *cluster, uploader int) {
+			c.stop((uploader + 1) % 3)
+			c.stop((uploader + 2) % 3)
+			stopUploader(c, uploader)
+		},
+		"when backups are switched off": func(c *cluster, _ int) {
+			_, err := c.client().Off(c.context())
+			c.check(err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// An election would change the uploading member.
+			c := newCluster(t, 3, func(_ *cluster, cfg *server.Config) { cfg.Node.ElectionTimeout = 5 * time.Second })
+			s := c.settings()
+			s.MaxLoss = "1h"
+			c.set(s)
+			st := c.await("shipped changes", func(st backups.Status) bool { return st.Shipped != nil })
+			uploader := c.index(st.Member)
+			revision := c.put("a", "")
+			client := backups.Client{Admin: &admin.Client{Addr: c.servers[uploader].ClientAddr()}}
+			_, err := client.Status(c.context()) // the member has applied the write then
+			c.check(err)
+			end(c, uploader)
+			if _, err := c.restore(st.Series, revision); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 func TestOffAndOnAgain(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	if _, err := c.client().Now(c.context()); err == nil || !strings.Contains(err.Error(), "backups are off") {

@@ -13,6 +13,8 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
+func init() { flushTimeout = 15 * time.Second } // the machine may be busy
+
 // otherMembers is the node of member 1. Members 2 and 3 give these responses, or none if theirs is nil.
 type otherMembers struct {
 	service.Node

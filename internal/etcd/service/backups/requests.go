@@ -27,6 +27,7 @@ import (
 type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
 	Work  bool          `json:"work,omitempty"`  // *Work
+	Flush bool          `json:"flush,omitempty"` // for no response
 	Clock bool          `json:"clock,omitempty"` // time.Time
 	List  bool          `json:"list,omitempty"`  // Listing
 	Files *filesRequest `json:"files,omitempty"` // page
@@ -79,6 +80,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 		if u := s.uploader.Load(); u != nil {
 			resp = u.work.Load()
 		}
+	case req.Flush:
+		s.flush(ctx)
 	case req.Clock:
 		resp = time.Now()
 	case req.List:
@@ -110,12 +113,8 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 
 // withTarget calls read with the target and the name of the series. It reuses the uploader's connections.
 func (s *backups) withTarget(ctx context.Context, read func(t target.Target, series string) error) error {
-	if u := s.uploader.Load(); u != nil {
-		select {
-		case <-u.opened:
-			return read(u.target, u.series)
-		default:
-		}
+	if u := s.uploader.Load(); u != nil && u.isOpen() {
+		return read(u.target, u.series)
 	}
 	st := s.current()
 	t, err := target.Open(ctx, st.Settings.Config, target.Options{})

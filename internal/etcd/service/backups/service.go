@@ -39,6 +39,7 @@ func Service(m *service.Member, configured *Settings, disk func() admin.DiskUsag
 			group.Go(func() { s.limitPending(ctx) })
 			s.uploadWhileChosen(ctx)
 		},
+		Flush:    s.flush,
 		Lead:     s.assign,
 		Requests: map[byte]muster.RequestHandler{service.BackupRequest: s.respond},
 		Routes: map[string]admin.Func{

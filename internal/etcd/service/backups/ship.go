@@ -20,14 +20,15 @@ const (
 // shipper ships the journal for an uploader.
 type shipper struct {
 	*uploader
-	last    archive.File // the last file that this shipper has written
-	backlog bool         // more changes were pending than fit in the last file
+	quorumTimeout time.Duration
+	last          archive.File // the last file that this shipper has written
+	backlog       bool         // more changes were pending than fit in the last file
 }
 
 // shipContinuously ships the changes twice in each period of the maximum loss. The other half of the
 // period is for the upload, or for a retry.
 func (u *uploader) shipContinuously(ctx context.Context) {
-	s := shipper{uploader: u}
+	s := shipper{uploader: u, quorumTimeout: u.RequestTimeout}
 	var retry backoff
 	var began time.Time
 	for u.poll(ctx) {
@@ -40,11 +41,31 @@ func (u *uploader) shipContinuously(ctx context.Context) {
 	}
 }
 
+// flushTimeout limits how long a stop of the member, or of the backups, waits for the target. Tests raise it.
+var flushTimeout = 2 * time.Second
+
+// flush ships the pending changes once, if this member uploads. It does not wait for the regular shipper, which may
+// be waiting for a quorum. If both write a file, one of the two is redundant.
+func (s *backups) flush(ctx context.Context) {
+	u, j := s.uploader.Load(), s.journal.State()
+	if u == nil || !u.isOpen() || u.policy.maxLoss == 0 || j.Start == j.End {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	last := shipper{uploader: u, quorumTimeout: 500 * time.Millisecond}
+	if err := last.ship(ctx); last.last.Name == "" {
+		s.Log.Warn("the last changes were not shipped", "err", err)
+	}
+}
+
 // ship writes one file of changes, and trims the journal. If nothing has changed, the file is empty. It proves
 // to a restore that there is no gap up to its time.
 func (s *shipper) ship(ctx context.Context) error {
 	until := time.Now()
-	quorumErr := s.readIndex(ctx) // the view then has every write acknowledged before the time above
+	waiting, cancel := context.WithTimeout(ctx, s.quorumTimeout)
+	defer cancel()
+	quorumErr := s.readIndex(waiting) // the view then has every write acknowledged before the time above
 	var file archive.File
 	err := s.view(ctx, func(ctx context.Context, v journal.View, r *record) (err error) {
 		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, Now: time.Now(), MaxBytes: maxFileBytes}
@@ -82,8 +103,11 @@ func (s *shipper) ship(ctx context.Context) error {
 }
 
 // addShipped records that a file of changes is on the target. The file may overlap the previous one, if the
-// record was updated only after its proposal had timed out.
+// record was updated only after its proposal had timed out, or by flush.
 func (r *record) addShipped(file archive.File) {
+	if r.Shipped != nil && file.To.Seq < r.Shipped.Position.Seq {
+		return
+	}
 	if r.Shipped == nil || r.Shipped.Position.Seq < file.From.Seq {
 		if r.Shipped != nil {
 			from := r.Shipped.Time

@@ -64,6 +64,16 @@ func (u *uploader) run(ctx context.Context) {
 	u.maintain(ctx)
 }
 
+// isOpen reports whether the target may be used.
+func (u *uploader) isOpen() bool {
+	select {
+	case <-u.opened:
+		return true
+	default:
+		return false
+	}
+}
+
 // maintain does everything except shipping changes, one task at a time.
 func (u *uploader) maintain(ctx context.Context) {
 	var fullRetry, verifyRetry, scrubRetry, expireRetry backoff
