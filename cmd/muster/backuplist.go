@@ -49,9 +49,10 @@ the names of the files; ` + "`muster backup verify`" + ` reads them.`,
 // listBackups describes the cluster's series, or all series on the target of --from.
 func listBackups(ctx context.Context, s *session, source *backupSource) (listings []backups.Listing, _ error) {
 	if !source.direct() {
-		ctx, cancel := s.Timeout(ctx)
-		defer cancel()
-		l, err := s.backups().List(ctx)
+		if _, err := s.backupStatus(ctx); err != nil { // a wrong endpoint fails here, without retries
+			return nil, err
+		}
+		l, err := backups.Client{Admin: s.Reader()}.List(ctx, s.RequestTimeout())
 		return []backups.Listing{l}, err
 	}
 	defer source.close()

@@ -3,14 +3,17 @@ package backups
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Client calls the routes under /v1/backup of any member.
@@ -56,13 +59,14 @@ type requested struct {
 	Request uint64 `json:"request"`
 }
 
-// List describes the files of the cluster's series.
-func (c Client) List(ctx context.Context) (Listing, error) {
-	return admin.Get[Listing](ctx, c.Admin, "/v1/backup/list")
+// List describes the files of the cluster's series. The timeout is that of [Client.Target].
+func (c Client) List(ctx context.Context, timeout time.Duration) (Listing, error) {
+	return getRetrying[Listing](ctx, remote{c.Admin, timeout}, "/v1/backup/list", nil)
 }
 
 // Target returns the folder of the cluster's series as the uploading member sees it. It can only be read.
-// Each request to the cluster ends after timeout.
+// Each request to the cluster ends after timeout. A request that fails because a member is gone is repeated
+// for another timeout, in which the cluster can choose a new uploader.
 func (c Client) Target(timeout time.Duration) target.Target { return remote{c.Admin, timeout} }
 
 // page is a part of the list of files.
@@ -92,6 +96,39 @@ func (remote) Clean(context.Context, string, time.Duration) error  { return errR
 func (remote) Close()                                              {}
 func (remote) String() string                                      { return "the cluster's target" }
 
+// readRetryPause is the time between two attempts to read through the cluster.
+const readRetryPause = 100 * time.Millisecond
+
+// getRetrying repeats a request until it succeeds or is refused, or until r.timeout has passed since its first failure.
+func getRetrying[Response any](ctx context.Context, r remote, path string, query url.Values) (Response, error) {
+	response, err := getWithin[Response](ctx, r, path, query)
+	for deadline := time.Now().Add(r.timeout); err != nil && !isRefusal(err); {
+		if err := wait.Sleep(ctx, readRetryPause); err != nil {
+			return response, err
+		}
+		if time.Now().After(deadline) {
+			return response, readFailure(err)
+		}
+		response, err = getWithin[Response](ctx, r, path, query)
+	}
+	return response, err
+}
+
+// isRefusal reports whether a member has refused a request, or has reported an error of the target.
+func isRefusal(err error) bool {
+	e, ok := errors.AsType[*admin.Error](err)
+	codes := []string{admin.CodeRefused, admin.CodeInvalid, admin.CodePermissionDenied, admin.CodeUnauthenticated}
+	return ok && slices.Contains(codes, e.Code)
+}
+
+// readFailure explains the last error of a read. A read changes nothing, so its outcome is never unknown.
+func readFailure(err error) error {
+	if e, ok := errors.AsType[*admin.Error](err); ok {
+		err = &admin.Error{Code: admin.CodeFailed, Message: e.Message, Outcome: admin.DidNotHappen}
+	}
+	return fmt.Errorf("the uploading member or the target does not respond: %w", err)
+}
+
 func getWithin[Response any](ctx context.Context, r remote, path string, query url.Values) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
@@ -100,7 +137,7 @@ func getWithin[Response any](ctx context.Context, r remote, path string, query u
 
 func (r remote) List(ctx context.Context, folder string) (files []target.File, err error) {
 	for after := ""; ; after = files[len(files)-1].Name {
-		p, err := getWithin[page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
+		p, err := getRetrying[page](ctx, r, "/v1/backup/files", url.Values{"folder": {folder}, "after": {after}})
 		if files = append(files, p.Files...); err != nil || !p.More || len(p.Files) == 0 {
 			return files, err
 		}
@@ -126,7 +163,7 @@ type remoteFile struct {
 
 func (f *remoteFile) fetch() error {
 	query := url.Values{"name": {f.name}, "offset": {strconv.FormatInt(f.offset, 10)}}
-	c, err := getWithin[chunk](f.ctx, f.remote, "/v1/backup/file", query)
+	c, err := getRetrying[chunk](f.ctx, f.remote, "/v1/backup/file", query)
 	switch {
 	case err != nil:
 		return err
