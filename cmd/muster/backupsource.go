@@ -146,6 +146,11 @@ func (b *backupSource) open(ctx context.Context, s *session) error {
 	if err != nil {
 		return err
 	}
+	// A series without files, such as that of a cluster whose first backup has failed, is not a choice.
+	isEmpty := func(s *archive.Series) bool { return len(s.Fulls)+len(s.Changes) == 0 }
+	if filled := slices.DeleteFunc(slices.Clone(all), isEmpty); len(filled) > 0 {
+		all = filled
+	}
 	if len(all) > 1 {
 		return b.errSeveralSeries(all)
 	}
