@@ -98,3 +98,16 @@ func TestRequestedBackupLeavesNoGapBeforeIt(t *testing.T) {
 		t.Errorf("windows: %+v", series.Windows())
 	}
 }
+
+func TestVerifyReportsAnUnreadableTargetRatherThanEarlierDamage(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	_, series := c.series(c.dir, c.set(c.settings()).Series)
+	c.check(os.Truncate(filepath.Join(c.dir, series.Fulls[0].Name), 10))
+	if job := c.verify(); !strings.Contains(job.Error, "too short") {
+		t.Fatalf("verify with a damaged file: %+v", job)
+	}
+	c.takeTargetAway()
+	if job := c.verify(); job.Error == "" || strings.Contains(job.Error, "too short") {
+		t.Errorf("verify without a target: %+v", job)
+	}
+}

@@ -97,7 +97,8 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 	var result string
 	err := u.scrub(ctx, true)
-	if err == nil {
+	scrubbed := err == nil
+	if scrubbed {
 		result, err = u.verifyNewest(ctx, st.Verified)
 		result = fmt.Sprintf("%s has read every file back (%d in all) and compared it with its checksum. %s",
 			u.self.Name, len(u.files), result)
@@ -109,7 +110,8 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
 			e.addDamage(damage{Text: errorText(err), Found: time.Now()})
 		}
-		if open := e.openDamage(); len(open) > 0 {
+		// An error of the target comes first: the files could not be read, so the damage may be out of date.
+		if open := e.openDamage(); len(open) > 0 && (scrubbed || errors.Is(err, archive.ErrDamaged)) {
 			err = errors.New(open[0].Text)
 		}
 		e.VerifyJob.end(st.VerifyJob.Requested, result, err)
