@@ -126,17 +126,6 @@ func TestWrongUsageOfBackupCommands(t *testing.T) {
 	}
 }
 
-func TestParseSize(t *testing.T) {
-	for text, want := range map[string]int64{
-		"65536": 65536, "1GiB": 1 << 30, "1.5 mib": 3 << 19, "2GB": 2e9, "512Mi": 512 << 20,
-		"0": 0, "-1": 0, "GiB": 0, "1x": 0, "1e3": 0, "1.2.3": 0, "9999999TiB": 0,
-	} {
-		if got, err := parseSize(text); got != want || (err == nil) != (want > 0) {
-			t.Errorf("parseSize(%q) = %d, %v; want %d", text, got, err, want)
-		}
-	}
-}
-
 // servingJSON returns the address of an HTTP server that responds with the JSON of handle's result.
 // If that is nil, the server breaks the connection.
 func servingJSON(t *testing.T, handle func(*http.Request) any) string {

@@ -6,17 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/etcd/archive"
@@ -133,7 +132,7 @@ func (f *settingsFlags) parse() (err error) {
 		}
 	}
 	if f.maxPending != "" {
-		if f.given.MaxPending, err = parseSize(f.maxPending); err != nil {
+		if f.given.MaxPending, err = config.ParseSize(f.maxPending); err != nil {
 			return fmt.Errorf("--max-pending %q: %w", f.maxPending, err)
 		}
 	}
@@ -170,22 +169,6 @@ func (f *settingsFlags) over(s backups.Settings) backups.Settings {
 		}
 	})
 	return s
-}
-
-// sizeUnits maps the units of a size, in lower case, to bytes.
-var sizeUnits = map[string]float64{
-	"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12,
-	"kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40, "ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
-}
-
-// parseSize parses a positive number of bytes, which may have a unit.
-func parseSize(text string) (int64, error) {
-	unit := strings.TrimLeft(text, "0123456789.")
-	n, err := strconv.ParseFloat(strings.TrimSuffix(text, unit), 64)
-	if n *= sizeUnits[strings.ToLower(strings.TrimSpace(unit))]; err != nil || n < 1 || n >= math.MaxInt64 {
-		return 0, errors.New("want a size such as 512MiB or 1GiB")
-	}
-	return int64(n), nil
 }
 
 // isPrivateKey reports whether text contains a private key of age, which must not appear in a message.

@@ -45,7 +45,7 @@ data-dir: /var/lib/muster/data
 # backup-every: 1h
 # backup-keep: 24h,7d,4w
 # backup-max-loss: 10s
-# backup-max-pending: 1073741824
+# backup-max-pending: 1GiB
 # backup-encrypt-to: age1...
 #
 # For S3, put the lines AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=... into

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 )
@@ -23,9 +24,8 @@ func (f *Flags) registerBackup(set *pflag.FlagSet) {
 		"how long restore points are kept, as in muster backup set --keep (default "+backups.DefaultKeep+")")
 	set.Var(&period{value: &c.MaxLoss, canBeOff: true}, "backup-max-loss",
 		"longest time until a change is on the target; off takes only full backups (default "+backups.DefaultMaxLoss+")")
-	set.Int64Var(&c.MaxPendingBytes, "backup-max-pending", 0,
-		fmt.Sprintf("how many bytes of changes may wait for the target; above that, the backups get a gap (default %d)",
-			backups.DefaultMaxPending))
+	set.Var(&size{value: &c.MaxPendingBytes}, "backup-max-pending",
+		"size of the changes that may wait for the target; above that, the backups get a gap (default 1GiB)")
 	set.StringSliceVar(&c.EncryptTo, "backup-encrypt-to", nil,
 		"public keys of age (age1...) to which backups are encrypted; separate several by commas (default: no encryption)")
 	set.StringVar(&c.S3Endpoint, "backup-s3-endpoint", "", "URL of the S3 server (default: from the environment, or AWS)")
@@ -47,8 +47,6 @@ func (f *Flags) checkBackup() error {
 	switch c := f.server.Backup; {
 	case c.To == "" && len(given) > 0:
 		return fmt.Errorf("%s: no backups are taken without --backup-to", strings.Join(given, ", "))
-	case f.set.Changed("backup-max-pending") && c.MaxPendingBytes <= 0:
-		return fmt.Errorf("--backup-max-pending %d: must be more than 0", c.MaxPendingBytes)
 	case f.set.Changed("backup-encrypt-to") && len(c.EncryptTo) == 0:
 		// Perhaps an unset variable of a script, which must not turn encryption off.
 		return errors.New("--backup-encrypt-to: the key is empty")
@@ -88,3 +86,24 @@ func (p *period) String() string { return p.text }
 
 // Type implements pflag.Value.
 func (*period) Type() string { return "duration" }
+
+// size is a flag for a positive number of bytes, which may have a unit.
+type size struct {
+	value *int64
+	text  string
+}
+
+// Set implements pflag.Value.
+func (s *size) Set(text string) error {
+	n, err := config.ParseSize(text)
+	if err == nil {
+		*s.value, s.text = n, text
+	}
+	return err
+}
+
+// String implements pflag.Value.
+func (s *size) String() string { return s.text }
+
+// Type implements pflag.Value.
+func (*size) Type() string { return "size" }
