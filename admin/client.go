@@ -84,7 +84,7 @@ func (c *Client) send(ctx context.Context, method, path string, body []byte, res
 	if code, ok := denials[resp.StatusCode]; ok { // from a program's own authentication, or from a proxy
 		return &Error{Code: code, Message: fmt.Sprintf("the server at %s has refused the request: %v", c.Addr, err), Outcome: DidNotHappen}
 	}
-	return fmt.Errorf("the server at %s is not the client port of a member, or lacks this route: %w", c.Addr, err)
+	return fmt.Errorf("the server at %s is not the client port of a member, or runs a release that lacks this route: %w", c.Addr, err)
 }
 
 // denials maps the HTTP status of a refused caller to a value of Error.Code.
