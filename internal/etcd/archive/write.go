@@ -195,7 +195,8 @@ func newCompressor() (*compressor, error) {
 		return c, nil
 	}
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true))
+		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
+		zstd.WithAllLitEntropyCompression(true)) // text without repetitions, such as base64, shrinks too
 	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z}, err
 }
 
