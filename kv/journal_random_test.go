@@ -66,7 +66,7 @@ func takeFullBackup(t testing.TB, s *Store) (b savedBackup) {
 	t.Helper()
 	want, err := s.HashKV(t.Context(), 0)
 	must(t, err)
-	must(t, s.Journal().View(t.Context(), func(ctx context.Context, v journal.View) error {
+	must(t, s.Journal().ViewForScan(t.Context(), func(ctx context.Context, v journal.View) error {
 		b.seq = v.Journal().End.Seq
 		hash, err := v.Versions(ctx, func(c etcdsnap.Change) error {
 			b.versions = append(b.versions, cloneChange(c))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -250,7 +251,7 @@ func TestViewEndsWhenTheDatabaseIsReplacedOrClosed(t *testing.T) {
 	for _, end := range []func() error{func() error { return d.Restore("snapshot", d.index) }, d.Close} {
 		started, done := make(chan struct{}), make(chan error, 1)
 		go func() {
-			done <- d.Journal().View(t.Context(), func(ctx context.Context, v journal.View) error {
+			done <- d.Journal().ViewForScan(t.Context(), func(ctx context.Context, v journal.View) error {
 				close(started)
 				<-ctx.Done()
 				_, err := v.Versions(ctx, nil, nil)
@@ -262,6 +263,26 @@ func TestViewEndsWhenTheDatabaseIsReplacedOrClosed(t *testing.T) {
 		if err := <-done; !errors.Is(err, context.Canceled) {
 			t.Errorf("View: %v, want %v", err, context.Canceled)
 		}
+	}
+}
+
+func TestScanLeavesTheCacheAndTheDirectoryAsTheyWere(t *testing.T) {
+	d := newDriver(t)
+	for i := range 100 {
+		d.put(fmt.Sprint(i), string(make([]byte, 4<<10)))
+	}
+	must(t, d.Prepare())
+	cached := func() int64 { return d.engine.Live().DB.Metrics().BlockCache.Size }
+	before := cached()
+	if b := takeFullBackup(t, d.Store); len(b.versions) != 100 {
+		t.Errorf("the backup has %d versions", len(b.versions))
+	}
+	if grown := cached() - before; grown > 100<<10 {
+		t.Errorf("the cache has grown by %d bytes", grown)
+	}
+	names, err := d.opt.FS.List(d.engine.Dir)
+	if err != nil || slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, engine.TempPrefix) }) {
+		t.Errorf("the directory has %v (%v)", names, err)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/journaldb"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -19,22 +20,48 @@ import (
 // View implements [journal.Store].
 func (j storeJournal) View(ctx context.Context, read func(context.Context, journal.View) error) error {
 	return j.s.withSnapshot(func(d *engine.Database, sn *pebble.Snapshot, st *engine.State) error {
-		stored, err := journaldb.Read(sn)
-		if err != nil {
-			return err
-		}
-		st.Journal = stored.State()
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer d.AfterRetired(cancel)()
-		return read(ctx, &journalView{database: d, snapshot: sn, state: st})
+		return (&journalView{database: d, snapshot: sn, state: st}).use(ctx, read)
 	})
+}
+
+// ViewForScan implements [journal.Store]. Pebble has no iterators that bypass the cache, so the view reads a
+// checkpoint of the database. If the disk has no room for the flush that this needs, it reads the database itself.
+func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
+	s, opened := j.s, false
+	dir := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.backups.Add(1)))
+	err := s.engine.Use(func(d *engine.Database) error {
+		return s.engine.WithCheckpoint(d, dir, func(db pebble.Reader) error {
+			opened = true
+			st, err := engine.ReadState(db, nil)
+			if err != nil {
+				return err
+			}
+			return (&journalView{database: d, snapshot: db, state: st}).use(ctx, read)
+		})
+	})
+	if !opened && diskio.IsFull(err) {
+		return j.View(ctx, read)
+	}
+	return err
+}
+
+// use reads the state of the journal, and calls read with v.
+func (v *journalView) use(ctx context.Context, read func(context.Context, journal.View) error) error {
+	stored, err := journaldb.Read(v.snapshot)
+	if err != nil {
+		return err
+	}
+	v.state.Journal = stored.State()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer v.database.AfterRetired(cancel)()
+	return read(ctx, v)
 }
 
 // journalView implements [journal.View].
 type journalView struct {
 	database *engine.Database
-	snapshot *pebble.Snapshot
+	snapshot pebble.Reader
 	state    *engine.State
 }
 
@@ -51,8 +78,7 @@ func (v *journalView) State() (etcdsnap.State, error) {
 // progressBytes is the size of the versions between two reports of progress.
 const progressBytes = 4 << 20
 
-// Versions implements [journal.View]. Pebble's block cache resists scans: blocks that are read once
-// don't displace those that are read often.
+// Versions implements [journal.View].
 func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (uint32, error) {
 	st := v.state
 	h := newVersionHash(newHash(), st.Current, st.Compacted)

@@ -51,13 +51,18 @@ func BenchmarkBackupBySize(b *testing.B) {
 			const to = "s3://" + s3test.Bucket
 			m := testproc.Members(b.TempDir(), loopback.Addrs(b, 2), "n1")[0]
 			m.Env = s3.Env()
-			if err := m.Start(testproc.Muster(b), m.MusterArgs([]*testproc.Member{m})...); err != nil {
-				b.Fatal(err)
+			start := func() *clientv3.Client {
+				if err := m.Start(testproc.Muster(b), m.MusterArgs([]*testproc.Member{m})...); err != nil {
+					b.Fatal(err)
+				}
+				b.Cleanup(m.Kill)
+				return dialForBenchmark(b, m.Client)
 			}
-			b.Cleanup(m.Kill)
-			c := dialForBenchmark(b, m.Client)
+			c := start()
 			runMuster(b, nil, "backup", "set", "--to", to, "--max-loss", "off", "--endpoint", m.Client)
 			fillMegabytes(b, c, megabytes)
+			m.Kill() // otherwise the backup could reuse the memory that the writes have needed
+			start()
 			for b.Loop() {
 				before, began := anonymousMiB(m.PID()), time.Now()
 				peak := watchMemory(m.PID())

@@ -91,6 +91,9 @@ type Store interface {
 	// View calls read with a view of the store that later commands don't change. The context passed to
 	// read also ends when the store begins to close or is replaced by a snapshot; closing waits for read.
 	View(ctx context.Context, read func(context.Context, View) error) error
+	// ViewForScan is like View, for a caller that reads all versions. It takes longer to open the view,
+	// but the scan does not fill the store's cache.
+	ViewForScan(ctx context.Context, read func(context.Context, View) error) error
 }
 
 // View is a store at one moment. The functions that its methods call must not keep or modify their arguments.

@@ -51,6 +51,26 @@ func (e *Engine) Backup(d *Database, dir string) (st *State, err error) {
 	return e.snapshotState(db)
 }
 
+// WithCheckpoint calls read with a read-only copy of d that has a small cache of its own. The copy is in the new
+// directory dir until read returns, and consists of hard links. It has everything that was applied before the call.
+func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader) error) (err error) {
+	if err := e.Flush(d); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, e.FS.RemoveAll(dir)) }()
+	if err := d.DB.Checkpoint(dir); err != nil {
+		return err
+	}
+	db, err := pebble.Open(dir, e.readOnlyOptions())
+	if err != nil {
+		return readError(dir, err)
+	}
+	if err = read(db); IsDamage(err) {
+		e.Fail(readError(e.Dir, err)) // the copy shares its tables with the store
+	}
+	return errors.Join(err, db.Close())
+}
+
 // snapshotState reads the applied index and the revisions from a Pebble checkpoint,
 // without modifying the checkpoint.
 func (e *Engine) snapshotState(db string) (*State, error) {

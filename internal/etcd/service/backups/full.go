@@ -24,7 +24,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 		return err
 	}
 	var taken full
-	err := u.view(ctx, func(ctx context.Context, v journal.View, r *record) error {
+	err := u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, r *record) error {
 		now := time.Now()
 		u.shipNow.Store(true)
 		st, err := v.State()

@@ -67,7 +67,7 @@ func (s *shipper) ship(ctx context.Context) error {
 	defer cancel()
 	quorumErr := s.readIndex(waiting) // the view then has every write acknowledged before the time above
 	var file archive.File
-	err := s.view(ctx, func(ctx context.Context, v journal.View, r *record) (err error) {
+	err := s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *record) (err error) {
 		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, Now: time.Now(), MaxBytes: maxFileBytes}
 		if r.Shipped != nil {
 			opt.Since = r.Shipped.Time

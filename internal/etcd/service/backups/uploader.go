@@ -158,16 +158,19 @@ func (u *uploader) update(ctx context.Context, change func(*edit)) error {
 	})
 }
 
+// viewFunc is one of the methods of [journal.Store] that open a view.
+type viewFunc func(context.Context, func(context.Context, journal.View) error) error
+
 // view calls read with a view of the store and with the record in that view. It returns an error if this member's
 // data is known to be wrong, during a migration, and if this uploader has been replaced.
-func (u *uploader) view(ctx context.Context, read func(context.Context, journal.View, *record) error) error {
+func (u *uploader) view(ctx context.Context, open viewFunc, read func(context.Context, journal.View, *record) error) error {
 	if err := u.CheckData(); err != nil {
 		return err
 	}
 	if u.Store.Migration().ReadOnly() {
 		return errMigrating
 	}
-	return u.journal.View(ctx, func(ctx context.Context, v journal.View) error {
+	return open(ctx, func(ctx context.Context, v journal.View) error {
 		r, err := decodeRecord(v.Journal().Record)
 		if err != nil {
 			return err

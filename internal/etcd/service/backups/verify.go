@@ -152,7 +152,7 @@ func (u *uploader) hashAndShip(ctx context.Context) (at journal.Position, hash u
 	if err := u.readIndex(ctx); err != nil {
 		return at, 0, err
 	}
-	err = u.view(ctx, func(ctx context.Context, v journal.View, _ *record) (err error) {
+	err = u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, _ *record) (err error) {
 		at = v.Journal().End
 		u.shipNow.Store(true)
 		hash, err = v.Versions(ctx, func(etcdsnap.Change) error { return nil }, u.beginWork("computing the cluster's hash"))
