@@ -186,30 +186,34 @@ const window = 1 << 20
 type compressor struct {
 	records, file *bufio.Writer
 	zstd          *zstd.Encoder
+	full          bool
 }
 
-var compressors = make(freeList[compressor], 2) // for a full backup and a file of changes
+// compressors holds an idle compressor for full backups (true), and one for files of changes.
+var compressors = map[bool]freeList[compressor]{true: make(freeList[compressor], 1), false: make(freeList[compressor], 1)}
 
-func newCompressor() (*compressor, error) {
-	if c := compressors.get(); c != nil {
+// newCompressor returns a compressor for a full backup or for changes. Only the first also shrinks text without
+// repetitions, such as base64: for changes, that CPU time would lower the rate of writes.
+func newCompressor(full bool) (*compressor, error) {
+	if c := compressors[full].get(); c != nil {
 		return c, nil
 	}
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(window), zstd.WithLowerEncoderMem(true),
-		zstd.WithAllLitEntropyCompression(true)) // text without repetitions, such as base64, shrinks too
-	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z}, err
+		zstd.WithAllLitEntropyCompression(full))
+	return &compressor{records: bufio.NewWriterSize(z, 32<<10), file: bufio.NewWriterSize(nil, 128<<10), zstd: z, full: full}, err
 }
 
 func (c *compressor) release() {
 	c.zstd.Reset(nil)
 	c.records.Reset(c.zstd)
 	c.file.Reset(nil)
-	compressors.put(c)
+	compressors[c.full].put(c)
 }
 
 // writeFile writes the header, the body and the trailer of a file to w.
 func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*encoder) (Summary, error)) error {
-	c, err := newCompressor()
+	c, err := newCompressor(h.Kind == kindFull)
 	if err != nil {
 		return err
 	}
