@@ -267,18 +267,21 @@ func TestViewEndsWhenTheDatabaseIsReplacedOrClosed(t *testing.T) {
 }
 
 func TestScanLeavesTheCacheAndTheDirectoryAsTheyWere(t *testing.T) {
-	d := newDriver(t)
-	for i := range 100 {
-		d.put(fmt.Sprint(i), string(make([]byte, 4<<10)))
+	d := openDriver(t, Options{FS: vfs.NewMem()})
+	const keys = 5000
+	for i := range keys {
+		d.put(fmt.Sprint(i), "large values would start the index builder, which uses the cache")
 	}
 	must(t, d.Prepare())
 	cached := func() int64 { return d.engine.Live().DB.Metrics().BlockCache.Size }
 	before := cached()
-	if b := takeFullBackup(t, d.Store); len(b.versions) != 100 {
-		t.Errorf("the backup has %d versions", len(b.versions))
-	}
-	if grown := cached() - before; grown > 100<<10 {
-		t.Errorf("the cache has grown by %d bytes", grown)
+	versions := 0
+	must(t, d.Journal().ViewForScan(t.Context(), func(ctx context.Context, v journal.View) error {
+		_, err := v.Versions(ctx, func(etcdsnap.Change) error { versions++; return nil }, nil)
+		return err
+	}))
+	if grown := cached() - before; versions != keys || grown > 200<<10 {
+		t.Errorf("the scan of %d versions has added %d bytes to the cache", versions, grown)
 	}
 	names, err := d.opt.FS.List(d.engine.Dir)
 	if err != nil || slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, engine.TempPrefix) }) {
