@@ -47,7 +47,7 @@ func TestUnversionedRecordsWithinCall(t *testing.T) {
 		a.setUnversioned([]byte(k), []byte("db"))
 	}
 	a.unversioned.accept()
-	if err := a.commit(s.engine.Live().State.Load()); err != nil {
+	if err := a.commit(new(*s.engine.State())); err != nil {
 		t.Fatal(err)
 	}
 	a.unversioned.reset()
@@ -141,7 +141,7 @@ func TestDeletedRanges(t *testing.T) {
 			a.unversioned.accept()
 			check(fmt.Sprintf("after command %d", n))
 		}
-		must(t, a.commit(s.engine.Live().State.Load()))
+		must(t, a.commit(new(*s.engine.State())))
 		a.unversioned.reset()
 		clear(own)
 		check("after the commit")
