@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/json"
 	"encoding/pem"
 	"fmt"
 	"net/http"
@@ -108,12 +107,8 @@ func (c *Client) Issue(ctx context.Context, user string, key crypto.PublicKey, t
 	if err != nil {
 		return issued, err
 	}
-	body, err := json.Marshal(CertificateRequest{user, string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})), ttl})
-	if err != nil {
-		return issued, err
-	}
-	err = c.send(ctx, http.MethodPost, "/v1/trust/certificates", body, &issued)
-	return issued, err
+	req := CertificateRequest{user, string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})), ttl}
+	return Post[Certificate](ctx, c, "/v1/trust/certificates", req)
 }
 
 func issue(ctx context.Context, r *http.Request, a *muster.Authority) (any, error) {

@@ -130,7 +130,7 @@ func (st *state) shippingIsLate(now time.Time) bool {
 }
 
 // formatTime formats a time for a message, in a form that --at accepts. It is the same on all members.
-func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
+func formatTime(t time.Time) string { return archive.FormatTime(t.UTC().Truncate(time.Second)) }
 
 func (s *backups) gauges(gauge service.Gauge) {
 	st := s.current()
