@@ -54,7 +54,7 @@ type AuthChange struct {
 type State struct {
 	On         bool
 	Start, End Position // the journal has the entries after Start, up to End
-	// StartRevision is the revision of the store at Start. No version after it is purged.
+	// StartRevision is the revision of the store at Start. The store does not purge the history after it.
 	StartRevision int64
 	Bytes         int64 // sum of Entry.Bytes and of the sizes of the entries themselves
 	OwnBytes      int64 // sum of the sizes of the entries themselves

@@ -63,7 +63,8 @@ func (w *Writer) Apply(c *journal.Command, revision int64) error {
 	return w.trim(c.Trim)
 }
 
-// Restart empties the journal, and moves it to a new position that no entry leads to. A restore sees a gap there.
+// Restart empties the journal and advances its position without writing an entry. A restore therefore finds
+// a gap between the old position and the new one.
 func (w *Writer) Restart(seed, revision int64) {
 	w.End = Mark{Position: w.End.Next(seed, revision), Revision: revision}
 	w.Start, w.record = w.End, w.record[:0]

@@ -74,7 +74,7 @@ func TestWriteWaitsWhileTheBufferIsFull(t *testing.T) {
 	})
 }
 
-// Servers take any error of Accept but net.ErrClosed for a failure.
+// Accept must return net.ErrClosed after Close, because servers treat any other error as a failure.
 func TestClosedListener(t *testing.T) {
 	l := Listen(testBuffer)
 	ctx, cancel := context.WithCancel(t.Context())

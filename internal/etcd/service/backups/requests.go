@@ -27,7 +27,7 @@ import (
 type request struct {
 	Probe *probeRequest `json:"probe,omitempty"` // probeResponse
 	Work  bool          `json:"work,omitempty"`  // *Work
-	Flush bool          `json:"flush,omitempty"` // for no response
+	Flush bool          `json:"flush,omitempty"` // null
 	Clock bool          `json:"clock,omitempty"` // time.Time
 	List  bool          `json:"list,omitempty"`  // Listing
 	Files *filesRequest `json:"files,omitempty"` // page

@@ -53,8 +53,8 @@ func (s *backups) flush(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	last := shipper{uploader: u, quorumTimeout: 500 * time.Millisecond}
-	if err := last.ship(ctx); last.last.Name == "" {
+	once := shipper{uploader: u, quorumTimeout: 500 * time.Millisecond}
+	if err := once.ship(ctx); once.last.Name == "" {
 		s.Log.Warn("the last changes were not shipped", "err", err)
 	}
 }
