@@ -121,8 +121,8 @@ func (n *Node) scrubMachine(pace snapshot.Pace) error {
 	return err
 }
 
-// scrubSnapshot replaces a damaged snapshot by a new one. If the state machine shares the damaged
-// file, the new snapshot fails its verification, which stops the node.
+// scrubSnapshot replaces a damaged snapshot by a new one. If the state machine is damaged too, it
+// stops the node instead.
 func (n *Node) scrubSnapshot(pace snapshot.Pace) error {
 	snap, err := onLoop(n.ctx, n, n.m.CurrentSnapshot)
 	if snap == nil {
@@ -136,10 +136,16 @@ func (n *Node) scrubSnapshot(pace snapshot.Pace) error {
 	if !errors.Is(cause, snapshot.ErrDamaged) {
 		return cause
 	}
-	if n.found(datadir.PartSnapshot, cause) {
-		n.await(n.m.ReplaceSnapshot)
-		n.repaired()
+	if !n.found(datadir.PartSnapshot, cause) {
+		return nil
 	}
+	// The state machine may share the damaged file. A new snapshot would show that too, but it needs a
+	// new entry, and therefore a quorum. Until then, this node would run on damaged data.
+	if err := n.scrubMachine(snapshot.Until(n.ctx)); errors.Is(err, statemachine.ErrDamaged) {
+		return err
+	}
+	n.await(n.m.ReplaceSnapshot)
+	n.repaired()
 	return nil
 }
 

@@ -278,6 +278,27 @@ func TestMajorityWithDamagedSnapshots(t *testing.T) {
 	})
 }
 
+// A member that finds damage in its snapshot checks its state machine at once. It can't wait for
+// the next snapshot to show that damage, because a new snapshot needs a quorum.
+func TestDamagedSnapshotIsFoundWithoutAQuorum(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		c := startStores(t, 3, 1, -1)
+		c.dropOldLog()
+		c.Crash("n1")
+		c.Crash("n3")
+		time.Sleep(time.Minute) // virtual time; n2 is idle when its files change
+		for _, name := range []string{"n1", "n2"} {
+			for _, file := range slices.Concat(c.files(name, snapshotTables), c.files(name, liveTables)) {
+				c.harm(file, "flip")
+			}
+		}
+		c.Start("n1") // asks n2 for its snapshot
+		c.wantWhy("n2", "damage_needs_snapshot", ".sst")
+		c.Start("n3")
+		c.heal()
+	})
+}
+
 // The scrub must not stop members that can continue, or it would cost the quorum itself.
 func TestDamagedLogsOfAllRunningMembers(t *testing.T) {
 	for _, size := range []int{1, 3} {
