@@ -120,6 +120,7 @@ func TestPendingChangesAreBounded(t *testing.T) {
 			if text := c.awaitReason(event.CodeBackupOverdue); !strings.Contains(text, "were not backed up") {
 				t.Errorf("the reason does not mention the gap: %s", text)
 			}
+			c.awaitFailedShipping() // an attempt that began before the drop still has the changes
 			bringBack()
 			after := c.put("b", "")
 			c.awaitShipped(after)

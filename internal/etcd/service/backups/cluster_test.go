@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -256,6 +257,19 @@ func (c *cluster) takeTargetAway() (bringBack func()) {
 	c.t.Helper()
 	c.check(os.Rename(c.dir, c.dir+".away"))
 	return func() { c.check(os.Rename(c.dir+".away", c.dir)) }
+}
+
+// awaitFailedShipping waits until an attempt to ship changes fails after the call. The target must be away.
+// It puts a file in the target's place meanwhile, so that the error differs from those of earlier attempts.
+func (c *cluster) awaitFailedShipping() {
+	c.t.Helper()
+	c.check(os.WriteFile(c.dir, nil, 0o600))
+	c.await("another error from shipping", func(st backups.Status) bool {
+		return slices.ContainsFunc(st.Problems, func(p backups.Problem) bool {
+			return strings.Contains(p.Text, "ship changes") && strings.Contains(p.Text, "not a directory")
+		})
+	})
+	c.check(os.Remove(c.dir))
 }
 
 // index returns the index of the server with this name.
