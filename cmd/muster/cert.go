@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/client"
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 )
 
@@ -73,7 +74,7 @@ While authentication is disabled, every certificate gives full access. Afterward
 the permissions of the user, who need not have a password.`,
 		Args: wantArgs(1, 1),
 	}
-	ttl := cmd.Flags().Duration("ttl", 24*time.Hour, "how long the certificate is valid")
+	ttl := config.Duration(cmd.Flags(), "ttl", 24*time.Hour, "how long the certificate is valid, such as 12h or 7d")
 	dir := cmd.Flags().String("dir", ".", "directory for the files")
 	force := cmd.Flags().Bool("force", false, "also replace files that this command has not written")
 	return a.clientCommand(cmd, func(ctx context.Context, s *session, args []string) error {

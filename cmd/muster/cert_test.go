@@ -118,7 +118,7 @@ func TestTokensAreCreatedAndRevoked(t *testing.T) {
 	n := startWithToken(t, "--single")
 	shortToken := muster.NewToken(time.Second)
 	short := n.issue(t.TempDir(), "alice", "--ttl=1s")
-	created := n.ok("was added", n.token, "token", "create", "--ttl=1h")
+	created := n.ok("was added", n.token, "token", "create", "--ttl=1d")
 	info, err := muster.ParseToken(created)
 	if err != nil {
 		t.Fatalf("the output is not only a token: %v", err)

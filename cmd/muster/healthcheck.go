@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/address"
@@ -36,7 +37,7 @@ the flags, variables and configuration file of that process. If it finds no proc
 uses its own environment variables.`,
 		Args: noArgs,
 	}
-	timeout := cmd.Flags().Duration("timeout", 4*time.Second, "how long to wait for a response")
+	timeout := config.Duration(cmd.Flags(), "timeout", 4*time.Second, "how long to wait for a response")
 	live := cmd.Flags().Bool("live", false, "check only that the member runs and responds, which needs no quorum")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		want := readiness

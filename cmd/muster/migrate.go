@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/cmd/muster/internal/client"
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/internal/etcd/service/migration"
@@ -94,8 +95,9 @@ func switchFlags(flags *pflag.FlagSet, source string, timeout time.Duration) *mi
 	o := &migrationstate.Switch{}
 	flags.BoolVar(&o.StopWrites, "stop-writes", false,
 		"make "+source+" refuse all writes, by raising its alarm CORRUPT, instead of waiting until they end")
-	flags.DurationVar(&o.Quiet, "quiet-period", migration.DefaultQuiet, "time without a write after which the writes count as ended")
-	flags.DurationVar(&o.Timeout, "wait", timeout, "how long to try before giving up")
+	config.DurationVar(flags, &o.Quiet, "quiet-period", migration.DefaultQuiet,
+		"time without a write after which the writes count as ended")
+	config.DurationVar(flags, &o.Timeout, "wait", timeout, "how long to try before giving up")
 	return o
 }
 
@@ -123,7 +125,7 @@ following. Until then the leader continues, even if you interrupt this command.`
 		Args: noArgs,
 	}
 	options := switchFlags(cmd.Flags(), "etcd", migration.DefaultTimeout)
-	cmd.Flags().DurationVar(&options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace,
+	config.DurationVar(cmd.Flags(), &options.LeaseGrace, "lease-grace", migration.DefaultLeaseGrace,
 		"time after the switch in which no lease expires, so that clients can move")
 	return a.migrationCommand(cmd, func(ctx context.Context, s *session, _ []string) error {
 		if err := checkSwitch(options); err != nil {

@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/keyrange"
 )
 
@@ -144,7 +145,7 @@ func parseLease(s string) (int64, error) {
 // parseTTL parses a number of seconds or a duration, and returns seconds.
 func parseTTL(s string) (int64, error) {
 	seconds, err := strconv.ParseInt(s, 10, 64)
-	if d, notDuration := time.ParseDuration(s); notDuration == nil && d%time.Second == 0 {
+	if d, notDuration := archive.ParseDuration(s); notDuration == nil && d%time.Second == 0 {
 		seconds, err = int64(d/time.Second), nil
 	}
 	if err != nil || seconds <= 0 {

@@ -34,7 +34,7 @@ the flag --token-file of the other commands. Keep it as secret as root's passwor
 
 // tokenMaker registers the flag --ttl, and returns a function that creates a token with that lifetime.
 func tokenMaker(cmd *cobra.Command) func() (string, error) {
-	ttl := cmd.Flags().Duration("ttl", 0, "how long the token is valid, such as 1h (default: until it is revoked)")
+	ttl := config.Duration(cmd.Flags(), "ttl", 0, "how long the token is valid, such as 1h or 7d (default: until it is revoked)")
 	return func() (string, error) {
 		if *ttl != 0 && *ttl < time.Second {
 			return "", exit.Usagef("--ttl %v: must be at least 1s", *ttl)

@@ -61,7 +61,7 @@ func New(flags *pflag.FlagSet) *Client {
 	flags.StringVar(&c.routePrefix, "route-prefix", "", "path below which a program that embeds muster serves /v1/, such as /shards/7")
 	flags.StringVar(&c.User, "user", "", "NAME[:PASSWORD] to log in with, if authentication is enabled (env MUSTER_USER)")
 	flags.StringVar(&c.Password, "password", "", "password of --user; other users of this machine can see it, so prefer MUSTER_USER")
-	flags.DurationVar(&c.timeout, "timeout", 5*time.Second, "how long to wait for a response (also --command-timeout)")
+	config.DurationVar(flags, &c.timeout, "timeout", 5*time.Second, "how long to wait for a response (also --command-timeout)")
 	c.certificates.register(flags)
 	c.token.register(flags)
 	c.etcdctl.register(flags)

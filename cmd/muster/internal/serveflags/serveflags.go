@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/memory"
 	"github.com/musterhq/muster/discovery/spec"
 	"github.com/musterhq/muster/internal/textfile"
@@ -187,11 +188,11 @@ func (f *Flags) registerClients(set *pflag.FlagSet) {
 	set.StringSliceVar(&h.HostWhitelist, "host-whitelist", []string{"*"},
 		"host names that plain HTTP requests may be addressed to, as a protection against DNS rebinding; * allows all; "+
 			"with a token, browsers may by default use only the names of this member")
-	set.DurationVar(&g.KeepaliveMinTime, "grpc-keepalive-min-time", 5*time.Second,
+	config.DurationVar(set, &g.KeepaliveMinTime, "grpc-keepalive-min-time", 5*time.Second,
 		"shortest interval between a client's pings; clients that ping more often are disconnected")
-	set.DurationVar(&g.KeepaliveInterval, "grpc-keepalive-interval", 2*time.Hour,
+	config.DurationVar(set, &g.KeepaliveInterval, "grpc-keepalive-interval", 2*time.Hour,
 		"how long a client may be silent before the server pings it")
-	set.DurationVar(&g.KeepaliveTimeout, "grpc-keepalive-timeout", 20*time.Second,
+	config.DurationVar(set, &g.KeepaliveTimeout, "grpc-keepalive-timeout", 20*time.Second,
 		"how long the server waits for the response to a ping before it disconnects the client")
 	set.Uint32Var(&g.MaxConcurrentStreams, "max-concurrent-streams", math.MaxUint32,
 		"maximum number of simultaneous requests and streams on one client connection")
@@ -225,7 +226,7 @@ func (f *Flags) registerAuth(set *pflag.FlagSet) {
 	set.StringVar(&c.Token, "auth-token", "simple",
 		"type of the tokens that users get when they log in: simple, "+
 			"or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=TIME with the same keys on every member")
-	set.DurationVar(&c.TokenTTL, "auth-token-ttl", 5*time.Minute, "how long a simple token stays valid if it is not used")
+	config.DurationVar(set, &c.TokenTTL, "auth-token-ttl", 5*time.Minute, "how long a simple token stays valid if it is not used")
 	set.IntVar(&c.BcryptCost, "bcrypt-cost", 10,
 		"cost of password hashes, from 4 to 31; each step doubles the time to check or guess a password")
 	set.StringVar(&f.server.Audit.File, "audit-log", "",
@@ -262,20 +263,20 @@ func (f *Flags) registerStore(set *pflag.FlagSet) {
 
 func (f *Flags) registerTiming(set *pflag.FlagSet) {
 	n := &f.server.Node
-	set.DurationVar(&n.HeartbeatInterval, "heartbeat-interval", 100*time.Millisecond, "time between the leader's heartbeats")
-	set.DurationVar(&n.ElectionTimeout, "election-timeout", time.Second,
+	config.DurationVar(set, &n.HeartbeatInterval, "heartbeat-interval", 100*time.Millisecond, "time between the leader's heartbeats")
+	config.DurationVar(set, &n.ElectionTimeout, "election-timeout", time.Second,
 		"time without a leader before an election starts; at least five heartbeats")
 	set.Int64Var(&n.SnapshotLogBytes, "snapshot-log-bytes", 64<<20,
 		"how many bytes the log grows between snapshots; after a snapshot, older log is deleted")
 	set.Int64Var(&n.SnapshotSendBytesPerSecond, "snapshot-send-rate", 0,
 		"how many bytes of a snapshot to send per second (default: no limit)")
-	set.DurationVar(&n.ScrubInterval, "scrub-interval", time.Minute,
+	config.DurationVar(set, &n.ScrubInterval, "scrub-interval", time.Minute,
 		"pause between two checks of all files for damage, which read up to 8 MiB per second; a negative value checks none")
-	set.DurationVar(&f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond,
+	config.DurationVar(set, &f.server.SlowRequest, "warning-unary-request-duration", 300*time.Millisecond,
 		"log requests that take longer than this, at most one per second; a negative value logs none")
-	set.DurationVar(&f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute,
+	config.DurationVar(set, &f.server.WatchProgressInterval, "watch-progress-notify-interval", 10*time.Minute,
 		"how often to send progress notifications to watches that ask for them")
-	set.DurationVar(&f.server.CorruptCheck.Every, "corrupt-check-time", 0,
+	config.DurationVar(set, &f.server.CorruptCheck.Every, "corrupt-check-time", 0,
 		"how often the leader compares the members' data; it raises the alarm CORRUPT for a member that differs (default: never)")
 	set.BoolVar(&f.server.NoDataComparison, "no-data-comparison", false,
 		"don't start the background comparisons that report members whose data differs")

@@ -22,8 +22,8 @@ func (f *Flags) registerToken(set *pflag.FlagSet) {
 	set.StringSliceVar(&f.server.TLS.Names, "tls-names", nil,
 		"more host names and IP addresses by which clients reach this member, such as those of a load balancer; "+
 			"for the certificate of --token-file or --auto-tls")
-	set.DurationVar(&f.server.Node.CertificateTTL, "cert-ttl", 0,
-		"how long the certificates of this member are valid; they are renewed after a third of that time (default 168h)")
+	config.DurationVar(set, &f.server.Node.CertificateTTL, "cert-ttl", 0,
+		"how long the certificates of this member are valid; they are renewed after a third of that time (default 7d)")
 }
 
 // StatefulSetTokenFile returns the file to which a pod copies the token of its Secret, or "" without --statefulset-token.
