@@ -28,7 +28,12 @@ var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithP
 
 // Token is a parsed token. All its keys are derived from its expiry too, so its holder can't
 // extend it.
-type Token struct{ secret secret }
+type Token struct {
+	secret secret
+	id     string // derived once, because every handshake uses it
+}
+
+func tokenOf(s secret) Token { return Token{s, s.id()} }
 
 // NewToken returns the text of a random token. With the zero time, it never expires.
 func NewToken(expires time.Time) string {
@@ -74,11 +79,11 @@ func ParseToken(text string) (Token, error) {
 	if err != nil || len(b) != tokenBytes+checksumBytes || !bytes.Equal(b[tokenBytes:], checksum(b[:tokenBytes])) {
 		return Token{}, errors.New("the token is mistyped: its checksum doesn't match")
 	}
-	return Token{b[:tokenBytes]}, nil
+	return tokenOf(b[:tokenBytes]), nil
 }
 
 // ID returns the name of the token in lists and messages. It reveals nothing of the token.
-func (t Token) ID() string { return t.secret.id() }
+func (t Token) ID() string { return t.id }
 
 // Expires returns when the token expires, or the zero time if it doesn't.
 func (t Token) Expires() time.Time {

@@ -52,8 +52,9 @@ func TestExpiryCannotBeChanged(t *testing.T) {
 	if !token.Expires().Equal(expires) || token.CheckExpiry(expires.Add(-time.Second)) != nil || token.CheckExpiry(expires) == nil {
 		t.Errorf("the token expires at %s", token.Expires())
 	}
-	extended := Token{bytes.Clone(token.secret)}
-	clear(extended.secret[:8])
+	withoutExpiry := bytes.Clone(token.secret)
+	clear(withoutExpiry[:8])
+	extended := tokenOf(withoutExpiry)
 	if extended.ID() == token.ID() || extended.secret.signer(forNodes).cert.Equal(token.secret.signer(forNodes).cert) {
 		t.Error("the keys don't depend on the expiry")
 	}
