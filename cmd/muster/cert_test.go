@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -113,11 +115,26 @@ func TestCertClientReplacesOnlyItsOwnFiles(t *testing.T) {
 	n.issue(dir, "other", "--force")
 }
 
+// Issuing a certificate changes nothing in the cluster, so its outcome is never unknown.
+func TestCertClientWithoutAResponseChangesNothing(t *testing.T) {
+	t.Parallel()
+	member := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer member.Close()
+	connect, dir := []string{"--endpoint", member.URL, "--timeout=30s"}, t.TempDir()
+	code, _, stderr := runMuster(nil, append([]string{"cert", "client", "alice", "--dir", dir}, connect...)...)
+	if files, _ := os.ReadDir(dir); code != exit.Failed || strings.Contains(stderr, "unknown") || len(files) > 0 {
+		t.Errorf("cert client: exit %d, %d files, %s", code, len(files), stderr)
+	}
+	if code, _, stderr := runMuster(nil, append([]string{"cert", "rotate"}, connect...)...); code != exit.Unknown {
+		t.Errorf("cert rotate: exit %d, %s", code, stderr)
+	}
+}
+
 func TestTokensAreCreatedAndRevoked(t *testing.T) {
 	t.Parallel()
 	n := startWithToken(t, "--single")
-	shortToken := muster.NewToken(time.Second)
 	short := n.issue(t.TempDir(), "alice", "--ttl=1s")
+	shortToken := muster.NewToken(time.Second) // expires after the certificate
 	created := n.ok("was added", n.token, "token", "create", "--ttl=1d")
 	info, err := muster.ParseToken(created)
 	if err != nil {

@@ -143,7 +143,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 		resp, err := c.send(endpoint, req)
 		left = slices.DeleteFunc(left, func(e string) bool { return e == endpoint })
 		unsent := errors.As(err, new(*unreachableError))
-		if len(left) > 0 && req.Context().Err() == nil && (unsent || err != nil && req.Method == http.MethodGet) {
+		if len(left) > 0 && req.Context().Err() == nil && (unsent || err != nil && changesNothing(req)) {
 			continue
 		}
 		if c.Addr = endpoint; !unsent {
@@ -173,13 +173,13 @@ func (c *Client) request(endpoint string, req *http.Request) (*http.Response, er
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: c.tls, DialContext: address.NetworkOf(req.Context()).Dial}
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
-		return nil, cmp.Or(c.token.explain(endpoint, err), requestError(req.Method, endpoint, err))
+		return nil, cmp.Or(c.token.explain(endpoint, err), requestError(req, endpoint, err))
 	}
 	// The body is read here, because an interrupted response also leaves the outcome unknown.
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
-		return nil, requestError(req.Method, endpoint, err)
+		return nil, requestError(req, endpoint, err)
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.HasPrefix(body, []byte(server.SpeaksTLS)) {
 		return nil, exit.WithHint(fmt.Errorf("the member at %s accepts only TLS connections", endpoint),
@@ -210,10 +210,16 @@ func (e *unreachableError) Unwrap() error { return e.err }
 // errNoResponse means that a read was sent, and the connection broke or the time ran out.
 var errNoResponse = errors.New("no response")
 
+// changesNothing reports whether a request leaves the cluster unchanged. That includes the request for
+// a certificate: the cluster keeps no record of the certificates that it issues.
+func changesNothing(req *http.Request) bool {
+	return req.Method == http.MethodGet || strings.HasSuffix(req.URL.Path, "/v1/trust/certificates")
+}
+
 // requestError converts the error of an HTTP request that got no response into an error for
-// the user. If a request other than GET may have reached the member, the error says that
+// the user. If a request for a change may have reached the member, the error says that
 // the outcome is unknown.
-func requestError(method, endpoint string, err error) error {
+func requestError(req *http.Request, endpoint string, err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return &unreachableError{endpoint, op}
 	}
@@ -223,7 +229,7 @@ func requestError(method, endpoint string, err error) error {
 	if inURL, ok := errors.AsType[*url.Error](err); ok {
 		err = inURL.Err // without the URL
 	}
-	if method == http.MethodGet {
+	if changesNothing(req) {
 		return fmt.Errorf("%w from %s: %w", errNoResponse, endpoint, err)
 	}
 	return &exit.Error{
