@@ -72,6 +72,7 @@ type Gate struct {
 type admitted struct {
 	chains [][]*x509.Certificate // none: the client has logged in with a password
 	asUser atomic.Bool           // a request was admitted for the certificate alone
+	held   atomic.Int32          // the number of requests in flight for which [Gate.holdOpen] was called
 	failed bool                  // the last check has failed; only Run uses it
 }
 
@@ -173,7 +174,7 @@ func (g *Gate) Run(ctx context.Context) {
 	for g != nil && wait.Sleep(ctx, checkInterval) == nil {
 		for conn, value := range g.conns.Range {
 			a := value.(*admitted)
-			valid := g.stillValid(a)
+			valid := g.stillValid(a) || a.held.Load() > 0
 			// A connection is closed only at its second failed check, so that a client that has revoked
 			// its own credentials still gets the response.
 			if !valid && a.failed {
@@ -243,9 +244,30 @@ func (g *Gate) Builtin(next http.Handler) http.Handler {
 			}
 		case !g.Admit(w, r):
 			return
+		case endsCredentials(r):
+			defer g.holdOpen(budget.HTTPClient(r).Conn)()
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// endsCredentials reports whether a request retires an authority or revokes a token.
+func endsCredentials(r *http.Request) bool {
+	path, ok := strings.CutPrefix(r.URL.Path, "/v1/trust/")
+	return ok && (path == "retire" || strings.HasSuffix(path, "/revoke"))
+}
+
+// holdOpen keeps Run from closing conn until release is called. It is for a request that may end the
+// credentials of its own connection: the response waits for the disk and for a quorum, which can take longer
+// than two checks. Further requests on the connection are still refused.
+func (g *Gate) holdOpen(conn budget.Conn) (release func()) {
+	value, ok := g.conns.Load(conn)
+	if !ok {
+		return func() {}
+	}
+	held := &value.(*admitted).held
+	held.Add(1)
+	return func() { held.Add(-1) }
 }
 
 // Admit reports whether the sender of an HTTP request has valid credentials. If not, Admit responds.

@@ -1,0 +1,64 @@
+package gate
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/status"
+)
+
+// fakeConn is the local address of a connection, as a listener provides it.
+type fakeConn struct {
+	net.Addr
+	closed atomic.Bool
+}
+
+func (c *fakeConn) Abort()                      { c.closed.Store(true) }
+func (*fakeConn) AfterClose(func()) func() bool { return nil }
+
+// authDisabled is a server without authentication.
+type authDisabled struct{ Users }
+
+func (authDisabled) AuthEnabled() bool { return false }
+
+// A client that ends its own credentials must learn whether it has succeeded, however slow the member is.
+// Other requests don't keep a connection open.
+func TestRequestThatEndsItsCredentialsGetsItsResponse(t *testing.T) {
+	for path, staysOpen := range map[string]bool{"/v1/trust/retire": true, "/v1/trust/tokens/ab/revoke": true, "/v1/events": false} {
+		synctest.Test(t, func(t *testing.T) {
+			var distrusted atomic.Bool
+			g := &Gate{
+				Trusts: func(*x509.Certificate) bool { return !distrusted.Load() },
+				Users:  authDisabled{},
+				Refuse: func(http.ResponseWriter, *status.Status) {},
+			}
+			go g.Run(t.Context())
+			conn, handled := new(fakeConn), 0
+			r := httptest.NewRequestWithContext(context.WithValue(t.Context(), http.LocalAddrContextKey, conn), http.MethodPost, path, nil)
+			r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{NotAfter: time.Now().Add(time.Hour)}}}}
+			slow := g.Builtin(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+				handled++
+				distrusted.Store(true)
+				time.Sleep(5 * time.Second)
+			}))
+			slow.ServeHTTP(httptest.NewRecorder(), r)
+			time.Sleep(checkInterval)
+			if open := !conn.closed.Load(); open != staysOpen {
+				t.Errorf("%s: the connection is open after the response: %v", path, open)
+			}
+			slow.ServeHTTP(httptest.NewRecorder(), r)
+			time.Sleep(checkInterval)
+			if handled != 1 || !conn.closed.Load() {
+				t.Errorf("%s: %d requests were handled; the connection is closed: %v", path, handled, conn.closed.Load())
+			}
+		})
+	}
+}
