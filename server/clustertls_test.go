@@ -137,20 +137,32 @@ func (m tokenMember) expect(want int, c *http.Client, request string, header ...
 // watch opens a watch on one connection, and returns a function that waits for the end of the stream.
 func (m tokenMember) watch(ctx context.Context, cfg *tls.Config) (awaitEnd func()) {
 	m.t.Helper()
+	awaitEnd, err := m.tryWatch(ctx, cfg)
+	m.must(nil, err)
+	return awaitEnd
+}
+
+// tryWatch is like watch, but returns an error if the watch is refused.
+func (m tokenMember) tryWatch(ctx context.Context, cfg *tls.Config) (awaitEnd func(), err error) {
+	m.t.Helper()
 	conn, err := grpc.NewClient(strings.TrimPrefix(m.ClientAddr(), "https://"), grpc.WithTransportCredentials(credentials.NewTLS(cfg)))
 	m.must(nil, err)
 	m.t.Cleanup(func() { conn.Close() })
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
-	m.must(nil, err)
+	if err != nil {
+		return nil, err
+	}
 	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}
-	m.must(nil, stream.Send(&pb.WatchRequest{RequestUnion: create}))
-	m.must(stream.Recv())
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: create}) // Recv returns the cause of a failure
+	if _, err := stream.Recv(); err != nil {
+		return nil, err
+	}
 	return func() {
 		m.t.Helper()
 		if resp, err := stream.Recv(); err == nil || m.ctx.Err() != nil {
 			m.t.Errorf("the stream has not ended: %v, %v", resp, err)
 		}
-	}
+	}, nil
 }
 
 const (
@@ -222,7 +234,8 @@ func TestPasswordsReplaceCertificatesWhileAuthIsEnabled(t *testing.T) {
 	awaitEnd := m.watch(metadata.AppendToOutgoingContext(m.ctx, rpctypes.TokenFieldNameGRPC, token), m.anonymous())
 	m.must(m.etcd(clientv3.Config{TLS: m.anonymous(), Username: "root", Password: "secret"}).AuthDisable(m.ctx))
 	awaitEnd()
-	m.expect(http.StatusUnauthorized, c, putA, "Authorization", token, "Connection", "close")
+	// The member may be closing the connection of c just now, so this request uses a new connection.
+	m.expect(http.StatusUnauthorized, m.httpClient(m.anonymous()), putA, "Authorization", token)
 }
 
 func TestClusterCertificatesStandForUsers(t *testing.T) {
@@ -283,7 +296,21 @@ func TestConnectionsEndWithTheirCertificate(t *testing.T) {
 func TestStreamsEndWhenTheirCertificateExpires(t *testing.T) {
 	t.Parallel()
 	m := withToken(t, nil)
-	m.watch(m.ctx, m.certified("ann", 3*time.Second))()
+	// On a busy machine a short certificate may expire before the watch is open. The next one lasts longer.
+	for ttl := 2 * time.Second; ; ttl *= 2 {
+		earliestExpiry := time.Now().Add(ttl).Truncate(time.Second)
+		awaitEnd, err := m.tryWatch(m.ctx, m.certified("ann", ttl))
+		if err == nil {
+			awaitEnd()
+			if early := time.Until(earliestExpiry); early > 0 {
+				t.Errorf("the stream has ended %v before its certificate", early)
+			}
+			return
+		}
+		if time.Now().Before(earliestExpiry) {
+			t.Fatal(err)
+		}
+	}
 }
 
 func TestCertificateHasTheNamesOfTheMember(t *testing.T) {

@@ -49,7 +49,7 @@ func TestClientPortAmongTheSeedsIsNamed(t *testing.T) {
 			for addr, want := range says {
 				names := func(r event.Reason) bool { return strings.Contains(r.Text, addr) && strings.Contains(r.Text, want) }
 				for began := time.Now(); !slices.ContainsFunc(s.Why(), names); time.Sleep(20 * time.Millisecond) {
-					if time.Since(began) > patience {
+					if time.Since(began) > 3*patience { // a check of a port that times out is repeated after 30 s
 						t.Fatalf("no reason says %q about %s: %+v", want, addr, s.Why())
 					}
 				}

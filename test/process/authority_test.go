@@ -150,6 +150,7 @@ func TestOneTokenUnderLoad(t *testing.T) {
 	writers.Wait()
 
 	admin(ms[0], "get", "confidential-key")
+	admin(ms[0], "cert", "ca") // waits until the restarted member has dropped the retired authority
 	if conn, err := tls.Dial("tcp", ms[0].client, old); err == nil {
 		conn.Close()
 		t.Error("the retired authority still verifies a member")

@@ -156,9 +156,11 @@ func TestMigrationKeepsCredentialsSecret(t *testing.T) {
 
 	awaitKeyFiles(t, true, ms...)
 	voters(t, ms[0], 3)
-	if out, code := muster(t, asRoot("remove", ms[2].name, "--below-floor", "--endpoint", ms[0].client)...); code != 0 {
-		t.Fatal(out)
-	}
+	eventually(t, ms[2].name+" is removed", func() bool { // an election may interrupt the command
+		out, code := muster(t, asRoot("remove", ms[2].name, "--below-floor", "--endpoint", ms[0].client)...)
+		t.Log(out)
+		return code == 0 || strings.Contains(out, "no member has the name")
+	})
 	awaitKeyFiles(t, false, ms[2])
 }
 
@@ -209,9 +211,10 @@ func TestUpgradeEncryptsCredentials(t *testing.T) {
 	old.binary = testproc.Muster(t)
 	old.start()
 	awaitKeyFiles(t, true, ms...)
-	if st, err := old.status(); err != nil || !st.Features.Has(encryptionFeature) {
-		t.Errorf("the cluster requires %v, %v", st.Features, err)
-	}
+	eventually(t, "the cluster requires "+encryptionFeature, func() bool {
+		st, err := old.status()
+		return err == nil && st.Features.Has(encryptionFeature)
+	})
 	source.expectCopied("upgraded", old)
 	old.awaitMigrate(0, "yes, compared", "finish", "--stop-writes", "--user", "root:"+sourcePassword)
 }
