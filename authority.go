@@ -45,7 +45,7 @@ func (a *Authority) Sync(ctx context.Context) (pki.Trust, error) {
 	return a.Trust(), nil
 }
 
-// AddToken makes a token of [NewToken] valid for this cluster. At most 64 tokens are valid at a
+// AddToken makes a token from [NewToken] valid for this cluster. At most 64 tokens are valid at a
 // time. It returns ErrConfig if the token can't be parsed.
 func (a *Authority) AddToken(ctx context.Context, token string) error {
 	t, err := parseToken(token)
@@ -77,8 +77,8 @@ func (a *Authority) Rotate(ctx context.Context) error {
 // all clients have the new authority and new certificates. Retire has no effect if the cluster has
 // one authority.
 //
-// A member that was down during both steps returns with a token. So if the cluster's first token
-// was revoked or can expire, Retire is refused while a member is down.
+// A member that was down during both steps has to reconnect with the cluster's first token. So if
+// that token was revoked or can expire, Retire is refused while a member is down.
 func (a *Authority) Retire(ctx context.Context) error { return a.node.node().RetireAuthority(ctx) }
 
 // Issue returns a certificate for a client, followed by its chain, in PEM. The certificate has

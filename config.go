@@ -28,8 +28,8 @@ type Config struct {
 	// Cluster is the name of the cluster. Nodes with different names refuse each other.
 	// Default "muster".
 	Cluster string
-	// KeepClusterName makes Cluster matter only until the node is a member. From then on, the node
-	// uses the name that is stored in its data directory or in PinFile.
+	// KeepClusterName makes a member ignore Cluster, and use the name that is stored in its data
+	// directory or in PinFile. Cluster then applies only until the node has founded or joined a cluster.
 	KeepClusterName bool
 	// AdoptClusterName lets a new node join a cluster with another name, if that cluster expects
 	// the node: its peer address was announced with [Node.Announce], or belongs to a member with the
@@ -54,7 +54,7 @@ type Config struct {
 	PeerAdvertise string
 	// Readvertise chooses the peer address of a node that is already a member. Start calls it with
 	// the membership from the data directory, and this member's entry in it. It returns host:port,
-	// or "" for PeerAdvertise. Default: PeerAdvertise, to which the member moves if it has changed.
+	// or "" for PeerAdvertise. By default the member uses PeerAdvertise, also if that has changed.
 	Readvertise func(self cluster.Member, all cluster.Membership) string
 	// ClientAdvertise is the address at which clients reach this node, as published in the
 	// member list. It is host:port, https://host:port for TLS, or unix:// or unixs:// and the
@@ -145,7 +145,7 @@ type Config struct {
 	// To protect a running cluster, restart one member at a time with the token. PeerTLS and
 	// JoinToken apply until all members have it, and are ignored from then on. There is no way back.
 	Token string
-	// CertificateTTL is how long the certificates are valid that a node with a Token issues for
+	// CertificateTTL is the lifetime of the certificates that a node with a Token issues for
 	// itself. They are renewed after a third of that time. At least 10 seconds; default 7 days.
 	CertificateTTL time.Duration
 

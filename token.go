@@ -13,7 +13,7 @@ import (
 )
 
 // NewToken returns a random token for [Config.Token] that expires after ttl, or never if ttl
-// is 0. It can found a new cluster. To use it with an existing one, call [Authority.AddToken].
+// is 0. Nodes can found a new cluster with it. For an existing cluster, call [Authority.AddToken].
 //
 // Whoever has a valid token can join the cluster, and so read and change all its data.
 func NewToken(ttl time.Duration) string {
@@ -102,7 +102,7 @@ func (s *starting) openKeyring() (*trust.Keyring, error) {
 	if s.state.TokenOnly() {
 		keyring.SetExclusive()
 	}
-	// A member may find the authority in its own log. Any other node needs the token.
+	// An expired token stops only a node that has to join. A member has the authority in its keyring or its log.
 	if err := token.CheckExpiry(time.Now()); err != nil && keyring.Version() == 0 && !s.state.Features.Has(wire.FeatureToken) {
 		return nil, configError([]error{fmt.Errorf("Config.Token: %w", err)})
 	}

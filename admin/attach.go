@@ -22,7 +22,7 @@ var attachedPrefix = append([]byte{attachedRequest}, "/v1/"...)
 type Routes struct {
 	events  Recorder
 	peerTLS bool
-	cfg     muster.Config           // as Attach has got it
+	cfg     muster.Config           // the configuration that was passed to Attach
 	handler atomic.Pointer[Handler] // responds to other members; nil until the node is known
 }
 

@@ -176,7 +176,7 @@ func rotate(ctx context.Context, _ *http.Request, a *muster.Authority) (any, err
 	return Done{Done: "a new authority signs all certificates from now on; the old one is trusted until it is retired"}, a.Rotate(ctx)
 }
 
-// Retire ends the trust in the old authority. See [muster.Authority.Retire].
+// Retire makes the cluster stop trusting the old authority. See [muster.Authority.Retire].
 func (c *Client) Retire(ctx context.Context) (Done, error) {
 	return c.Post(ctx, "/v1/trust/retire", nil)
 }

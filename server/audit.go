@@ -17,7 +17,8 @@ type Audit struct {
 	// File is the file to which records are appended, or "-" for standard output. A new file gets
 	// the mode 0600. Start returns an error if the file can't be opened. Default: no audit log.
 	//
-	// With "-", the program should ignore SIGPIPE. Otherwise it ends when nobody reads its output any more.
+	// With "-", the program should ignore SIGPIPE. Otherwise that signal ends the program when the
+	// reader of its output has exited.
 	File string
 	// NoReads omits reads, unless the caller is refused. Watches and snapshots are still recorded.
 	NoReads bool

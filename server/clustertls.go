@@ -51,7 +51,8 @@ func (f TLS) forClusterServer(authority *muster.Authority, hello *tls.ClientHell
 	}), nil
 }
 
-// machineHosts returns the names of this machine. If an endpoint listens on all addresses, it returns these too.
+// machineHosts returns the names of this machine. If an endpoint listens on all addresses, it also returns the
+// IP addresses of the machine.
 func machineHosts(endpoints []*endpoint) []string {
 	out := []string{"127.0.0.1", "::1"}
 	if name, err := os.Hostname(); err == nil {
@@ -96,8 +97,8 @@ func (s *Server) newGate() *gate.Gate {
 	return &gate.Gate{Trusts: s.authority.Trusts, Users: s.api, Gateway: s.gateway, Refuse: refuseStranger}
 }
 
-// relayedTLS returns the TLS state of the HTTP request for which the JSON gateway has made the call of ctx, if its
-// certificate stands for a user. Otherwise it returns nil.
+// relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx.
+// It returns nil for other calls, and unless the cluster issues the certificates: only these name a user there.
 func (s *Server) relayedTLS(ctx context.Context) *tls.ConnectionState {
 	if call := s.gateway.Call(ctx); call != nil && s.gate != nil {
 		return call.TLS()

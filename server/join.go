@@ -5,9 +5,9 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// confidential reports whether clients need credentials to read the store. A migration
-// copies etcd's keys before its users, so the credentials for etcd count too. They count for
-// as long as they are stored, because every member can decrypt them.
+// confidential reports whether clients need credentials to read the store. It also returns true
+// while a migration stores credentials for etcd: the migration copies etcd's keys before its users,
+// and every member can decrypt the stored credentials.
 func (c *Config) confidential(store *kv.Store) bool {
 	if c.Auth.RootPassword != "" || store.Auth().Enabled() {
 		return true

@@ -115,8 +115,8 @@ func (f clientFiles) checkRenewal() error {
 	return nil
 }
 
-// write replaces the files. It renames them only when all are written, so that an error or a client that reads
-// them never sees a part of a file.
+// write replaces the files. It writes all of them to a temporary directory and then renames them, so that an
+// error leaves no partial file, and a client never reads one.
 func (f clientFiles) write(issued admin.Certificate, key []byte) error {
 	dir := filepath.Dir(f.Cert)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/server"
 )
 
-// ignoreAuditSignals keeps the programs that handle the audit log from ending the member. A write to
+// ignoreAuditSignals ignores the signals that an audit log can cause, which would end the member. A write to
 // standard output raises SIGPIPE when the reader has ended. Scripts that rotate a file often send SIGHUP.
 func ignoreAuditSignals(audit server.Audit) {
 	switch audit.File {

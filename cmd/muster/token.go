@@ -47,8 +47,8 @@ func (a *app) tokenNewCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "new",
 		Short: "Print a token for a new cluster",
-		Long: "Print a token for a new cluster. This command contacts nobody. A cluster that has a token\n" +
-			"already accepts another only after `muster token add`.",
+		Long: "Print a token for a new cluster. This command needs no running cluster. An existing\n" +
+			"cluster accepts the token only after `muster token add`.",
 		Args: noArgs,
 	}
 	newToken := tokenMaker(cmd)
@@ -106,7 +106,7 @@ func (a *app) tokenAddCommand() *cobra.Command {
 		if err != nil {
 			return exit.Usagef("%w", err)
 		}
-		ctx, cancel := s.Timeout(context.WithoutCancel(ctx)) // typing the token does not count
+		ctx, cancel := s.Timeout(context.WithoutCancel(ctx)) // the time to type the token does not count against --timeout
 		defer cancel()
 		a.warnOfPlainToken(s)
 		return s.printDone(s.AddToken(ctx, token))

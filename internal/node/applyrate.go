@@ -9,7 +9,7 @@ import (
 const (
 	// minLimit is the lowest value of applyRate.limit.
 	minLimit = 32
-	// largeBatch is the number of commands from which the fixed time of a batch is ignored.
+	// largeBatch is the number of commands at or above which the fixed time of a batch is ignored.
 	largeBatch = 8
 	// minBatch is the size below which a batch is never ended early.
 	minBatch = 16

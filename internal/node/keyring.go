@@ -30,7 +30,7 @@ func (n *Node) followKeyring() {
 	for n.ctx.Err() == nil {
 		seen := n.live.view.Load()
 		_ = n.adoptKeyring(seen) // Why reports the error
-		// This is no reason for Why: it is the normal state of a member that has joined with a short-lived token.
+		// Why doesn't report an invalid token, which is normal for a member that has joined with a short-lived one.
 		if v := n.cfg.Keyring.Verdict(own); !warned && seen.InCluster() && (v == trust.Expired || v == trust.Revoked) {
 			warned = true
 			n.log.Warn("this member's token is no longer valid; the member keeps running, but needs a valid token to join again "+
@@ -101,14 +101,14 @@ func (n *Node) tryCreateAuthority(ctx context.Context) (done bool) {
 	var err error
 	switch leads := ledTerm(v) > 0; {
 	case !keyring.Exclusive():
-		// A member that records the feature refuses all others that lack its token. So each must
-		// first have proved that it has the same one.
+		// Once a member has recorded the feature, it refuses nodes without its token. So every member
+		// must first prove that it has the same token.
 		if err = forEachMember(ctx, v, n.checkToken); err == nil && leads {
 			err = n.Require(ctx, wire.FeatureToken)
 		}
 	case leads:
-		// This node may have joined during the move. The authority would make the other members
-		// refuse those without the token. A member that is down is ignored, so that a new cluster
+		// This node may have joined during the move. Creating the authority now would shut out
+		// the members that have no token yet. A member that is down is ignored, so that a new cluster
 		// gets its authority even if a founder has failed.
 		err = forEachMember(ctx, v, n.checkNotTokenless)
 	}
@@ -154,7 +154,7 @@ func (n *Node) checkNotTokenless(ctx context.Context, m cluster.Member) error {
 	return nil
 }
 
-// whyToken returns the reasons about the token.
+// whyToken returns the reasons for Why that concern the node's token.
 func (n *Node) whyToken() []event.Reason {
 	keyring := n.cfg.Keyring
 	if r := n.keyringWaits.Load(); r != nil && (r.Code != event.CodeTokenPending || keyring.Version() == 0) {
@@ -190,7 +190,7 @@ func (n *Node) SyncKeyring(ctx context.Context) error {
 }
 
 // EditKeyring changes the cluster's record with edit, which may be called several times. An error
-// of edit is returned as a refusal. why is logged if the record has changed.
+// of edit is returned as a refusal. The text why is logged if the record has changed.
 func (n *Node) EditKeyring(ctx context.Context, why string, edit func(*trust.Record) (changed bool, err error)) error {
 	var refusal error // of the last attempt
 	var tried uint64  // the version of that attempt
@@ -199,7 +199,7 @@ func (n *Node) EditKeyring(ctx context.Context, why string, edit func(*trust.Rec
 			return err
 		}
 		if n.cfg.Keyring.Version() < tried {
-			return refusal // the cause was not another change
+			return refusal // the record is unchanged, so no concurrent change has caused the refusal
 		}
 		sealed, version, err := n.cfg.Keyring.Edit(edit)
 		if err != nil {

@@ -97,7 +97,7 @@ func (q *questionConn) usable(addr string) bool {
 		q.ended = true
 		q.Close()
 	}
-	return !q.ended && !q.outdated.Load() // an outdated connection stays open for the answers that are due
+	return !q.ended && !q.outdated.Load() // an outdated connection stays open only for the requests in flight
 }
 
 func (q *questionConn) ask(ctx context.Context, question []byte) (a wire.Answer, sent bool, err error) {

@@ -18,7 +18,7 @@ import (
 var (
 	errClientPort = fmt.Errorf("%w: it is a client port of muster or etcd; use the node's peer port, which is 2380 by default",
 		ErrNotMuster)
-	// errHTTPSPort is the result for a port that says no more without a client certificate.
+	// errHTTPSPort is for a port that serves HTTPS, but can't be identified without a client certificate.
 	errHTTPSPort = fmt.Errorf("%w: it serves HTTPS, like a client port or a port of etcd; use the peer port of a muster node",
 		ErrNotMuster)
 )
@@ -26,7 +26,7 @@ var (
 // portCheckInterval is the minimum time between two checks of one address.
 const portCheckInterval = 30 * time.Second
 
-// portChecks holds what is known about the addresses at which no muster node has greeted.
+// portChecks holds the results of checkPort for the addresses that have not responded with a Hello.
 type portChecks struct {
 	mu     sync.Mutex
 	byAddr map[string]*portCheck
@@ -38,8 +38,9 @@ type portCheck struct {
 }
 
 // explainPort returns the error for a call to a seed at addr whose connection ended with err, which may
-// be nil. A client port just waits or hangs up when it is greeted, so explainPort asks it over HTTP. If that
-// takes more than an eighth of DialTimeout, only later calls get the result. The caller must have called begin.
+// be nil. A client port doesn't respond to a Hello, so explainPort sends an HTTP request to identify the port.
+// If that takes more than an eighth of DialTimeout, only later calls get the result. The caller must have
+// called t.begin.
 func (t *Transport) explainPort(ctx context.Context, addr string, err error) error {
 	p := &t.ports
 	p.mu.Lock()
@@ -97,8 +98,8 @@ func mayBeClientPort(err error) (possible, otherMode bool) {
 }
 
 // checkPort returns an error if addr is a client port. otherMode says that the other side was seen to use
-// plain text while this node uses TLS, or the reverse. Without such a sign checkPort keeps to this node's
-// mode, because a muster node that was only slow would report that its peer uses the wrong one.
+// plain text while this node uses TLS, or the reverse. Otherwise checkPort connects in this node's own
+// mode. The other side may be a slow muster node, which would report a connection in the other mode as an error.
 func (t *Transport) checkPort(addr string, otherMode bool) error {
 	network, port := t.withoutTLS()
 	usesTLS := port != nil || t.cfg.Keyring != nil

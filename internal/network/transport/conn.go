@@ -20,8 +20,8 @@ type conn struct {
 	writing sync.Mutex              // held by writeFrame
 
 	// For a node with a token; see Transport.CloseOutdated.
-	issuer   string      // guarded by t.mu
-	watched  bool        // guarded by t.mu
+	issuer   string      // the ID of the token or authority in use, or ""; guarded by t.mu
+	watched  bool        // CloseOutdated checks the connection; guarded by t.mu
 	outdated atomic.Bool // the connection is about to be closed
 }
 

@@ -37,7 +37,7 @@ func (t *Transport) connect(ctx context.Context, addr string, purpose wire.Purpo
 	}
 	c, peer, err := t.connectWith(ctx, dial, addr, purpose, to)
 	if r, refused := errors.AsType[*wire.Refusal](err); refused && r.Code.TLS() && moving {
-		// The cluster moves to the token, and the peer may have finished the move.
+		// The cluster is moving to the token, and the peer may already require it.
 		if c2, peer2, err2 := t.connectWith(ctx, t.dialWithToken, addr, purpose, to); !errors.Is(err2, errNoToken) {
 			c, peer, err = c2, peer2, err2
 		}

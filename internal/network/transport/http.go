@@ -9,7 +9,7 @@ import (
 const maxHTTPRequest = 64 << 10
 
 // serveHTTP passes a connection that begins with an HTTP request to Config.HTTP. It reports whether
-// the request was answered. The deadline of the greeting applies.
+// the request was answered. The request has the same deadline as a Hello.
 func (t *Transport) serveHTTP(c *conn, first *firstBytes) bool {
 	if t.cfg.HTTP == nil || first.protocol() != "HTTP" {
 		return false

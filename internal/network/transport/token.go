@@ -25,8 +25,8 @@ import (
 // verify each other's certificate as usual, with that issuer as the only authority. With TLS 1.3
 // the acceptor's certificate comes first, so the dialler sends nothing of itself to a stranger.
 //
-// While a running cluster moves to the token, its members also accept connections as they were
-// configured before, and try these first when they dial.
+// While a running cluster moves to the token, its members also accept connections with their earlier
+// settings (plain text, or the operator's certificates), and try those settings first when they dial.
 const (
 	issuerProtocol  = "muster/issuer/"
 	refusalProtocol = "muster/refused/"
@@ -107,7 +107,7 @@ func (t *Transport) dialWithToken(ctx context.Context, addr string) (net.Conn, e
 	return c, nil
 }
 
-// explainVerdict returns why a token is refused. token names it.
+// explainVerdict returns why a token is refused. The argument token is how the text refers to it.
 func (t *Transport) explainVerdict(token string, v trust.Verdict) string {
 	switch v {
 	case trust.Expired:
@@ -183,7 +183,7 @@ func (t *Transport) acceptWithToken(c *conn) error {
 	return s.explain(err)
 }
 
-// replayConn is a connection whose first bytes were read already.
+// replayConn is a connection whose first bytes were read already. Read returns these bytes again.
 type replayConn struct {
 	net.Conn
 	r io.Reader
@@ -235,11 +235,11 @@ func (t *Transport) authenticate(c *conn, peer *wire.Hello, purpose wire.Purpose
 	return nil
 }
 
-// outdatedGrace is how long a connection stays open after its issuer has become invalid. Its
-// dialler replaces it within that time, without losing a message.
+// outdatedGrace is how long a connection stays open after its issuer has become invalid. Within
+// that time the dialler opens a new connection, without losing a message.
 const outdatedGrace = 2 * time.Second
 
-// CloseOutdated ends the connections that the keyring would refuse now.
+// CloseOutdated marks the connections that the keyring would refuse now, and closes them after outdatedGrace.
 func (t *Transport) CloseOutdated() {
 	keyring := t.cfg.Keyring
 	t.mu.Lock()

@@ -67,8 +67,8 @@ type Config struct {
 	Handler   Handler
 	Logger    *slog.Logger // nil: no logs
 
-	// Keyring, if not nil, secures all connections with the node's token. It replaces the TLS of a
-	// Network from [Secure] once it is exclusive.
+	// Keyring, if not nil, secures all connections with the node's token. If Network comes from
+	// [Secure], its TLS settings are ignored once [trust.Keyring.Exclusive] is true.
 	Keyring *trust.Keyring
 
 	// RoundTrip, if not nil, is called with the time that a peer took to answer a
@@ -191,9 +191,8 @@ func (t *Transport) Start() {
 // transport keeps a connection to each of them. If an address changes, it connects to
 // the new one at once.
 //
-// The queued messages for a removed peer are dropped, and all its connections but those for
-// single requests are closed. When it dials again, Handler.Check can
-// tell it the reason.
+// The queued messages for a removed peer are dropped, and its connections are closed, except
+// those that carry a single request. When the peer dials again, Handler.Check can tell it the reason.
 func (t *Transport) SetPeers(peers map[cluster.NodeID]string) {
 	var removed []*conn
 	t.mu.Lock()

@@ -78,8 +78,8 @@ func (k *Keyring) serverTemplate(hosts []string, now time.Time) *x509.Certificat
 	return t
 }
 
-// chain returns certs. During a rotation it appends the certificate of the newest authority that
-// the previous authority has signed.
+// chain returns certs. During a rotation it appends the newest authority's cross-certificate, which the
+// previous authority has signed.
 func (c *keys) chain(certs ...[]byte) [][]byte {
 	if cross := c.record.Authorities[0].Cross; cross != nil {
 		return append(certs, cross)
@@ -134,8 +134,9 @@ func (t Token) ClientConfig() *tls.Config {
 	}
 }
 
-// explain returns why a member has shown a certificate that the token has not signed. Nothing
-// proves that the reason is true; it is only shown to people.
+// explain returns an error that says why the server's certificate leaf has failed verification with err.
+// A member that refuses a token puts its [Verdict] into the common name of an untrusted certificate.
+// That name is not authenticated, so it decides only the text of the error.
 func (t Token) explain(leaf *x509.Certificate, err error) error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return fmt.Errorf("the clock of this machine or of the member is wrong: %w", err)

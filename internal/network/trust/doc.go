@@ -4,9 +4,9 @@
 // # Issuers
 //
 // An issuer is a secret from which a signing key is derived: a token, or an authority of the
-// cluster. Two nodes connect if they have an issuer in common. They agree on it in the TLS
-// handshake, and each shows a certificate that it has signed with that issuer itself. A new
-// node has only its token. Members have the authority too, and prefer it.
+// cluster. Two nodes connect if they have an issuer in common. They agree on the issuer in the TLS
+// handshake, and each node signs its own certificate with it. A new node has only its token.
+// Members have the authority too, and prefer it.
 //
 // No node waits for another to sign its certificate. So a renewal needs no quorum, and
 // certificates are never stored.
@@ -17,9 +17,9 @@
 // # The record
 //
 // A [Record] lists the authorities and the tokens. It is replicated with the membership,
-// encrypted with the cluster key. That key is stored beside it once for each valid token,
-// encrypted with the token. So a new node gets the cluster key with its token, and a member
-// keeps it in its data directory, from where it reads all later records.
+// encrypted with the cluster key. Next to the record is one copy of the cluster key for each valid
+// token, encrypted with that token. So a new node can decrypt the cluster key with its token. A member
+// keeps the key in its data directory, and decrypts all later records with it.
 //
 // A [Keyring] holds a node's token, the cluster key and the newest record.
 package trust

@@ -42,7 +42,7 @@ func (s secret) signer(purpose string) signer {
 	return signer{must(x509.ParseCertificate(der)), key}
 }
 
-// must is for calls that fail only for invalid arguments, which the caller rules out.
+// must returns v, and panics if err is not nil. It is for calls that fail only for invalid arguments.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic("trust: " + err.Error())
@@ -51,7 +51,7 @@ func must[T any](v T, err error) T {
 }
 
 // An authority is valid at all times. If it could expire, a cluster that was switched off, or
-// whose clock was wrong when it was founded, would need an operator. It ends when it is retired.
+// whose clock was wrong when it was founded, would need an operator. Only retiring an authority ends it.
 var (
 	startOfTime = time.Unix(0, 0).UTC()
 	endOfTime   = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // "no expiry" in RFC 5280, section 4.1.2.5

@@ -19,14 +19,15 @@ type Keyring struct {
 	own Token
 	ttl time.Duration // of the node's own certificates
 
-	exclusive atomic.Bool
-	upToDate  atomic.Bool
-	revoked   atomic.Bool // a record that the node can't open has revoked its token
+	exclusive atomic.Bool // see Exclusive
+	upToDate  atomic.Bool // see SetUpToDate
+	revoked   atomic.Bool // the node can't decrypt the record, but the record lists the node's token as revoked
 	current   atomic.Pointer[keys]
 	adopting  sync.Mutex // held while current is replaced and saved
 }
 
-// keys is one version of the record with its signers. Only its cache changes.
+// keys is one version of the record with its signers. It is immutable, except for the cache of
+// issued certificates.
 type keys struct {
 	stored  Stored
 	record  *Record  // empty before the first record
@@ -87,7 +88,7 @@ func (k *Keyring) newKeys(s Stored, r *Record) (*keys, error) {
 	return out, nil
 }
 
-// Load gives the keyring what an earlier run has stored.
+// Load sets the record and the cluster key to those that the node stored before its restart.
 func (k *Keyring) Load(s Stored) error {
 	return k.replace(s, func(Stored) error { return nil })
 }
@@ -103,8 +104,8 @@ func (k *Keyring) Adopt(m *cluster.Membership, save func(Stored) error) error {
 func (k *Keyring) replace(s Stored, save func(Stored) error) error {
 	k.adopting.Lock()
 	defer k.adopting.Unlock()
-	// A restarted member applies its log again, and must not go back to the records in it. A
-	// re-formed cluster may have lost versions, so the generation counts first.
+	// A restarted member applies its log again, and must not go back to the older records in the log.
+	// A re-formed cluster may have lost the newest versions, so the generation is compared first.
 	have := k.current.Load().stored
 	if s.Generation < have.Generation || s.Generation == have.Generation && s.Version <= have.Version {
 		return nil
@@ -153,10 +154,11 @@ func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed str
 	return r.seal(c.stored.Key, time.Now()), c.stored.Version + 1, nil
 }
 
-// SetExclusive makes the node refuse, from now on, all connections without an issuer.
+// SetExclusive makes the node refuse, from now on, all connections that use neither a token nor an authority.
 func (k *Keyring) SetExclusive() { k.exclusive.Store(true) }
 
-// Exclusive reports whether the keyring has a record, or [Keyring.SetExclusive] was called.
+// Exclusive reports whether the node refuses peers without a token or an authority. It does once the
+// keyring has a record, or [Keyring.SetExclusive] was called.
 func (k *Keyring) Exclusive() bool { return k.exclusive.Load() }
 
 // SetUpToDate records that the node has had the cluster's newest record since it started.
@@ -227,14 +229,14 @@ func (k *Keyring) Trust() pki.Trust {
 
 func (c *keys) authorities() []issuer { return c.issuers[:len(c.record.Authorities)] }
 
-// maxIssued limits the cache of certificates.
+// maxIssued is the maximum number of cached certificates.
 const maxIssued = 256
 
 // issueFunc creates a certificate whose lifetime begins at now.
 type issueFunc func(now time.Time) (tls.Certificate, error)
 
-// certificate returns the cached certificate for an issuer and a subject. It calls issue if there
-// is none, if a third of its lifetime has passed, or if the clock was set back.
+// certificate returns the cached certificate for an issuer and a subject. It calls issue if no
+// certificate is cached, if a third of the cached one's lifetime has passed, or if the clock was set back.
 func (k *Keyring) certificate(c *keys, issuerID, subject string, issue issueFunc) (tls.Certificate, error) {
 	now := time.Now().Round(0) // certificates expire by the wall clock, which also runs while a machine sleeps
 	key := [2]string{issuerID, subject}

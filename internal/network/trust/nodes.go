@@ -13,7 +13,7 @@ import (
 // This file has the certificates that nodes show to each other.
 
 // Offer returns the IDs of the issuers with which the node can dial, in the order of preference.
-// Its own token is listed even if it is not valid, so that the other side can say why.
+// The node's own token is listed even if it is invalid, so that the other side can say why it refuses.
 func (k *Keyring) Offer() (ids []string) {
 	own := k.own.ID()
 	for _, i := range k.current.Load().issuers {
@@ -25,7 +25,7 @@ func (k *Keyring) Offer() (ids []string) {
 }
 
 // Choose returns the first valid issuer among those that a dialler offers. If none is valid, it
-// returns the first one that the node knows, with the reason.
+// returns the first issuer that the node knows, and why that issuer is invalid.
 func (k *Keyring) Choose(offered []string) (id string, v Verdict) {
 	v = Unknown
 	for _, o := range offered {

@@ -33,7 +33,7 @@ type authority struct {
 type knownToken struct {
 	pki.TokenInfo
 	Secret secret `json:"secret,omitempty"` // nil once the token is revoked
-	First  bool   `json:"first,omitempty"`  // every record of the cluster has had it
+	First  bool   `json:"first,omitempty"`  // the token was in the first record, so every member knows it
 }
 
 const (
@@ -178,8 +178,8 @@ func (r *Record) Retire() bool {
 // NewestIssuer returns the ID of the newest authority.
 func (r *Record) NewestIssuer() string { return r.Authorities[0].Secret.id() }
 
-// HasLastingToken reports whether every member, however long it has been down, knows a token
-// that is valid and stays so. A member that has missed a rotation comes back with that token.
+// HasLastingToken reports whether the cluster's first token is valid and never expires. Every member
+// knows that token, so a member that was down during a whole rotation can reconnect with it.
 func (r *Record) HasLastingToken() bool {
 	return slices.ContainsFunc(r.Tokens, func(t knownToken) bool { return t.First && !t.Revoked && t.Expires.IsZero() })
 }
@@ -209,7 +209,7 @@ func (r *Record) seal(key secret, now time.Time) string {
 // errLocked means that neither the cluster key nor the token of a node opens a record.
 var errLocked = errors.New("neither this node's token nor its data directory has the key to the cluster's authority")
 
-// errRevoked is the errLocked of a node whose token was revoked.
+// errRevoked is like errLocked, but the cause is that the node's token was revoked.
 var errRevoked = fmt.Errorf("%w: the token was revoked", errLocked)
 
 // openRecord is the inverse of [Record.seal]. It uses key if that is the cluster key, and

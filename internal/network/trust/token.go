@@ -26,8 +26,8 @@ const (
 
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// Token is a parsed token. All its keys are derived from its expiry too, so its holder can't
-// extend it.
+// Token is a parsed token. The expiry is part of the secret from which its keys are derived, so the
+// holder of a token can't change the expiry.
 type Token struct {
 	secret secret
 	id     string // derived once, because every handshake uses it

@@ -73,7 +73,7 @@ type Applier struct {
 // Batch describes what a call of [Applier.RunBatch] has done.
 type Batch struct {
 	Commands  int  // number of commands in the batch
-	Applied   int  // number of them that the state machine applied; it contained the others already
+	Applied   int  // number of them that the state machine applied; the others were already in its state
 	HashPoint bool // the batch ended with a [wire.HashPoint], and the state machine is at that index
 }
 

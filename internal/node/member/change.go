@@ -135,8 +135,8 @@ func (m *Member) TransferLeadership(to cluster.NodeID) wire.ChangeReply {
 	return m.rep.TransferReply(to)
 }
 
-// transfer handles a request to transfer leadership. A standby has to be promoted first. That
-// must not rely on a member that has just failed, so transfer checks which members respond.
+// transfer handles a request to transfer leadership. If the target is a standby, it has to be promoted
+// first. The promotion must not count on a member that has just failed, so transfer checks which members respond.
 func (m *Member) transfer(c wire.Change, reply func(wire.ChangeReply)) {
 	to := c.Steps[0].Member.ID
 	if !m.rep.IsStandby(to) {

@@ -24,7 +24,7 @@ func (unsupported) Unwrap() error { return ErrUnsupported }
 func (s *State) isMember() bool { return s.Stage == wire.InCluster && s.Restored == nil }
 
 // TokenOnly reports whether a node with a token must refuse nodes without one. It is false only
-// for a member of a cluster that was founded without a token, until all members have one.
+// for a member of a cluster that was founded without a token, until all members have the token.
 func (s *State) TokenOnly() bool { return !s.isMember() || s.Features.Has(wire.FeatureToken) }
 
 // Format returns the format version of the state file. Releases that know nothing of

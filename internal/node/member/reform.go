@@ -88,7 +88,8 @@ func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStor
 	}
 	next := r.State
 	next.Generation = max(m.Generation, r.State.Generation, r.State.Newer) + 1
-	// The new generation excludes every member that could know what a rolled-back disk has forgotten.
+	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
+	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: r.Term + 1, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	if err := docs.SaveState(next); err != nil {

@@ -95,7 +95,7 @@ func (m *Member) load() error {
 // tells a peer something that a crash could take back.
 func (m *Member) store(next State) error {
 	if m.cfg.Features.Has(wire.FeatureToken) && m.state.TokenOnly() && next.isMember() && !next.Features.Has(wire.FeatureToken) {
-		// The node has founded or joined its cluster with the token, and must never do without it.
+		// The node has founded or joined its cluster with the token, so it must never start without a token again.
 		next.Features = append(slices.Clip(next.Features), wire.FeatureToken)
 	}
 	if m.cfg.ConfiguredCluster != "" && next.Stage == wire.InCluster && (!m.state.Begun || m.state.Restored != nil) {

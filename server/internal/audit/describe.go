@@ -189,8 +189,8 @@ func (r *record) peerURLs(urls []string) {
 }
 
 // describeTxn adds the comparisons of a transaction and the operations that ran. If resp is nil, it adds the
-// operations of both branches. A nested transaction is followed by its own: the list is flat, because
-// programs that read JSON refuse deep nesting.
+// operations of both branches. A nested transaction is followed by its operations in the same flat list,
+// because programs that read JSON refuse deep nesting.
 func (r *record) describeTxn(req *pb.TxnRequest, resp *pb.TxnResponse, depth int) {
 	for _, c := range req.GetCompare() {
 		r.describeOp("Compare", "", depth, c, nil)

@@ -21,7 +21,7 @@ func Check(name string) error {
 		return nil
 	}
 	if info, err := os.Stat(name); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
-		return nil // its reader may start later, and would take a Close for the end
+		return nil // the pipe may have no reader yet, and closing it would give a reader EOF
 	}
 	f, err := openForAppend(name)
 	if err != nil {
@@ -30,7 +30,7 @@ func Check(name string) error {
 	return f.Close()
 }
 
-// openForAppend does not wait for the reader of a named pipe.
+// openForAppend opens or creates a file. It does not wait for the reader of a named pipe.
 func openForAppend(name string) (*os.File, error) {
 	return os.OpenFile(name, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o600)
 }
@@ -113,7 +113,7 @@ func (w *file) endsMidLine() bool {
 // file alone if another writer has changed it since.
 func (w *file) removeLast(n int) bool {
 	if w.name == "" {
-		return false // it may not be open for appending, so the next write would leave a hole
+		return false // standard output may not be open for appending, so the next write would leave a hole
 	}
 	end, err := w.f.Seek(0, io.SeekCurrent)
 	if err != nil {

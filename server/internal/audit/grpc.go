@@ -13,10 +13,11 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Around returns the options of a gRPC server: api, which checks permissions, between the log's own.
+// Around returns the options for a gRPC server: the interceptors in api, which check permissions, with one
+// of the log's interceptors before them and one after them.
 //
-// The interceptor before api sees the calls that api refuses. The one after it sees each response before
-// api replaces a large one by its encoding.
+// The first interceptor records the calls that api refuses. The last one records all other calls, because it
+// sees each response before api replaces a large response by its encoded bytes.
 func (l *Log) Around(api []grpc.ServerOption) []grpc.ServerOption {
 	if l == nil {
 		return api
@@ -31,7 +32,7 @@ type call struct {
 	ctx     context.Context
 	method  string
 	class   class
-	user    string // at the start; the call may end the user's token
+	user    string // looked up at the start, because the call may invalidate the user's token
 	handled bool   // the call is unary, and has reached its handler
 }
 
@@ -97,7 +98,7 @@ type stream struct {
 	mu        sync.Mutex
 	pending   []any // the requests without a response, oldest first
 	received  bool
-	hiddenErr error // of a call that the handler has made
+	hiddenErr error // see setHiddenError
 }
 
 type streamKey struct{}
@@ -177,8 +178,8 @@ func watchError(resp *pb.WatchResponse) error {
 	return errors.New(resp.GetCancelReason())
 }
 
-// setHiddenError keeps the error of a call that the handler has made. As in etcd, Observe returns no error
-// if the caller may not read the election.
+// setHiddenError stores the error of an internal call that the stream's handler has made, for the record.
+// The handler may hide that error: as in etcd, Observe returns nil if the caller may not read the election.
 func (s *stream) setHiddenError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -191,7 +192,7 @@ func (s *stream) end(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.method == observeMethod && s.received && s.ctx.Err() != nil {
-		err, s.hiddenErr = nil, nil // this stream has no other regular end
+		err, s.hiddenErr = nil, nil // Observe normally ends when its caller cancels it
 	}
 	err = cmp.Or(err, s.hiddenErr)
 	if req != nil || !s.received && err != nil && s.ctx.Err() == nil {

@@ -22,13 +22,13 @@ const (
 	maxResponseBytes = 64 << 10
 )
 
-// parameters are the query parameters under /v1/ that are recorded. Others may hold secrets.
+// parameters are the query parameters that are recorded for requests under /v1/. Others may hold secrets.
 var parameters = []string{"to", "addr", "gone", "below_floor"}
 
 // httpRequest is an HTTP request in flight.
 type httpRequest struct {
 	sender
-	passedOn atomic.Bool // it is recorded as a gRPC call or as a read of the console
+	passedOn atomic.Bool // it has become a gRPC call or a read of the console, which gets the record
 }
 
 type httpRequestKey struct{}
@@ -62,8 +62,8 @@ func protocolOf(r *http.Request) string {
 }
 
 // Handler returns a handler that calls next. It records each request under /v1/ that may change something,
-// and the requests to the gateway and the console that fail before they become gRPC calls. asCall returns
-// the context of a request for Config.User.
+// and the requests to the gateway and the console that fail before they become gRPC calls. asCall converts
+// a request to the context that Config.User expects.
 func (l *Log) Handler(next http.Handler, asCall func(*http.Request) context.Context) http.Handler {
 	if l == nil {
 		return next

@@ -35,7 +35,8 @@ const (
 	pause = 2 * time.Millisecond
 	// closeTimeout is how long a member that stops waits for pending records.
 	closeTimeout = time.Second
-	// reportTime is how long a write may take before it is reported, and for how long a loss is.
+	// reportTime is the duration above which a write is reported as hanging. It is also the time for
+	// which a loss is reported.
 	reportTime = 5 * time.Second
 )
 
@@ -66,7 +67,7 @@ type Log struct {
 	queue    []batch
 	queued   uint64 // records in the queue and in the current write
 	stats    Stats
-	gap      gap       // the lost records that no record has reported yet
+	gap      gap       // the losses that no RecordsLost record has reported yet
 	lastLoss time.Time // zero: none
 	cause    error     // of the last loss
 	writing  time.Time // when the current write began; zero: none
@@ -257,13 +258,13 @@ func (l *Log) why() []event.Reason {
 		return nil
 	}
 	if e, ok := errors.AsType[*fs.PathError](cause); ok {
-		cause = e.Err // anybody may read reasons
+		cause = e.Err // without the file's path, because anybody may read the reasons
 	}
 	return []event.Reason{diagnose.AuditFailing(cause.Error(), int(lost))}
 }
 
-// warn logs a problem, at most once a minute, and its end. Neither the writer nor a request does that,
-// because the writer may hang, and so may the logger.
+// warn logs that records are lost or delayed, at most once a minute, and logs when that has ended. It has its
+// own goroutine, because the writer may hang on the file, and a request must not wait for the logger.
 func (l *Log) warn(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -286,8 +287,8 @@ func (l *Log) warn(ctx context.Context) {
 	}
 }
 
-// close writes the pending records. If that takes longer than closeTimeout, it leaves the writer
-// behind: a write to a file can't be interrupted.
+// close writes the pending records. If that takes longer than closeTimeout, it returns while the
+// writer still runs, because a write to a file can't be interrupted.
 func (l *Log) close() {
 	l.add(l.begin("AuditStopped", maxRecordBytes), maxPending)
 	l.mu.Lock()

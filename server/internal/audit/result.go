@@ -23,7 +23,7 @@ const (
 	unknown         result = "unknown"
 )
 
-// class decides when a request is recorded.
+// class is a kind of request. It decides when a request is recorded.
 type class byte
 
 const (
@@ -86,7 +86,7 @@ func (l *Log) wants(c class, res result) bool {
 	return c == change || c == access || c == read && !l.cfg.NoReads || res == denied || res == unauthenticated
 }
 
-// entry is what all records of requests have.
+// entry holds the fields that the records of all requests have.
 type entry struct {
 	sender
 	action string

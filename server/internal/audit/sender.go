@@ -36,8 +36,8 @@ func newSender(via, addr string, state *tls.ConnectionState) sender {
 	return s
 }
 
-// senderKey is the metadata key for the sender of a call that this process sends to itself. It has the
-// values that [Log.forward] adds, after any that a client has put into its HTTP headers.
+// senderKey is the metadata key for the sender of a call that this process sends to itself. Only its
+// last six values count, which [Log.forward] adds. Earlier values may come from a client's HTTP headers.
 const senderKey = "muster-audit-sender-bin"
 
 // senderOf returns the sender of a gRPC call, without the user. It returns false for the calls that the

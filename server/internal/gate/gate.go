@@ -71,7 +71,7 @@ type Gate struct {
 // admitted is a connection that must be closed when its credentials are no longer valid.
 type admitted struct {
 	chains [][]*x509.Certificate // none: the client has logged in with a password
-	asUser atomic.Bool           // a request was admitted for the certificate alone
+	asUser atomic.Bool           // a request was admitted with the certificate and no password
 	held   atomic.Int32          // the number of requests in flight for which [Gate.holdOpen] was called
 	failed bool                  // the last check has failed; only Run uses it
 }

@@ -15,10 +15,11 @@ type pageRules struct {
 	isPublic func(path string) bool
 }
 
-// RefuseOtherPages makes a refuse every request from a page of a web site that is not among its origins, also
-// one that changes nothing. A page that only "*" allows can't use the browser's client certificate.
+// RefuseOtherPages makes the Access refuse every request from a page of a web site that is not among its
+// origins, even a request that changes nothing. A page that only "*" allows can't use the browser's
+// client certificate.
 //
-// If a has no list of hosts, RefuseOtherPages also prevents DNS rebinding: a browser must address a request in
+// Without a list of hosts, RefuseOtherPages also prevents DNS rebinding: a browser must address a request in
 // plain text to an IP address or to one of names, unless the path is public. Other clients may use any name.
 //
 // It must be called before the first request.
@@ -66,7 +67,7 @@ func (a *Access) checkPage(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-// knows reports whether no other party can have pointed a host at this member.
+// knows reports whether host is an IP address or one of this member's names. DNS rebinding needs another name.
 func (p *pageRules) knows(host string) bool {
 	return net.ParseIP(strings.Trim(host, "[]")) != nil || p.names.VerifyHostname(host) == nil
 }

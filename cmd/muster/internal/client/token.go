@@ -37,8 +37,8 @@ func (t *clusterToken) register(flags *pflag.FlagSet) {
 		"file with a token of the cluster; the command then uses TLS and acts as root (env MUSTER_TOKEN_FILE, or MUSTER_TOKEN)")
 }
 
-// load reads the token. If hasCertificates is true, it ignores the environment, because a member's container
-// has the token there also if its client port uses other certificates.
+// load reads the token. If hasCertificates is true, it ignores the environment: in a member's container
+// MUSTER_TOKEN is set even if the client port uses the operator's certificates.
 func (t *clusterToken) load(flags *pflag.FlagSet, env map[string]string, hasCertificates bool) (err error) {
 	var token string
 	switch {
@@ -90,7 +90,8 @@ func (t *clusterToken) explain(endpoint string, err error) error {
 	return nil
 }
 
-// isPeerPort reports whether a server has shown the certificate with which a peer port refuses those without a token.
+// isPeerPort reports whether a server has shown the certificate with which a peer port refuses callers
+// without a token.
 func isPeerPort(e *tls.CertificateVerificationError) bool {
 	return e.UnverifiedCertificates[0].Subject.CommonName == "this cluster requires a token"
 }

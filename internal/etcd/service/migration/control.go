@@ -39,7 +39,7 @@ func (m *Migrator) Start(ctx context.Context, source migrationstate.Cluster) err
 	if len(source.Endpoints) == 0 {
 		return fmt.Errorf("%w: the source has no endpoints", muster.ErrConfig)
 	}
-	source.Encrypted, source.KeyID = "", "" // or a caller could have stored credentials sent to other endpoints
+	source.Encrypted, source.KeyID = "", "" // otherwise a caller could make the leader send stored credentials elsewhere
 	r, err := m.latest(ctx)
 	if err != nil {
 		return err

@@ -94,9 +94,9 @@ func (m *Migrator) askUntil(ctx context.Context, members []cluster.MemberStatus,
 	return errors.New(strings.Join(failures, "; "))
 }
 
-// protect returns source as the step that follows r may store it. If source has secrets, protect
-// encrypts its credentials with a new key, which is durable on a quorum on return. The other
-// members fetch the key when they have applied the step.
+// protect returns source in the form in which the next step after r may store it. If source has secrets,
+// protect encrypts its credentials with a new key, and returns when a quorum has stored that key.
+// The other members fetch the key when they have applied the step.
 func (m *Migrator) protect(ctx context.Context, r *migrationstate.Record, source migrationstate.Cluster) (migrationstate.Cluster, error) {
 	if !source.HasSecrets() {
 		return source, nil
@@ -161,7 +161,7 @@ func (m *Migrator) connectSource(ctx context.Context, r *migrationstate.Record, 
 	return connect(ctx, source, first)
 }
 
-// fetchKey gets a key from any member. The error is errKeyMissing.
+// fetchKey gets a key from any member. It returns errKeyMissing if no member responds with the key.
 func (m *Migrator) fetchKey(ctx context.Context, id string) (k secretKey, err error) {
 	found := func(response []byte) bool { return json.Unmarshal(response, &k) == nil && k.id() == id }
 	if m.askUntil(ctx, m.Node.Status().Members, keyRequest{Fetch: id}, found) != nil {
@@ -170,8 +170,8 @@ func (m *Migrator) fetchKey(ctx context.Context, id string) (k secretKey, err er
 	return k, nil
 }
 
-// keepKey keeps the key that the record refers to on this member, and deletes the others, until
-// ctx ends.
+// keepKey makes sure, until ctx ends, that this member has the key that the migration's record refers
+// to. It deletes the keys that are no longer needed.
 func (m *Migrator) keepKey(ctx context.Context) {
 	for logged := ""; wait.Sleep(ctx, keyInterval) == nil; {
 		id, r := m.Node.Glance().ClusterID, m.Store.Migration()
@@ -207,7 +207,8 @@ func (m *Migrator) obtainKey(ctx context.Context, id string) error {
 	if err == nil {
 		return m.keys.add(k)
 	}
-	// A member that lags may ask for a key that was rightly deleted. One that is cut off can't know.
+	// Report the key as missing only if the cluster's newest record still refers to it. This member may lag
+	// or be cut off, and the others may have deleted the key because it is no longer needed.
 	if now, readErr := m.latest(ctx); readErr == nil && now.Source.KeyID == id {
 		missing = id
 		return err

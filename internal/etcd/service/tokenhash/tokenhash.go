@@ -1,9 +1,9 @@
 // Package tokenhash finds out whether all members accept a login token of which the Raft log has
 // only a hash. Members of earlier releases accept only the text that is in the log.
 //
-// This needs no required feature, which would keep every cluster with users from returning to an
-// earlier release. Tokens are not part of the replicated state, and a client whose token is refused
-// logs in again.
+// A required feature would keep every cluster with users from returning to an earlier release. It is
+// not needed here: tokens are not part of the replicated state, and a client whose token is refused logs
+// in again.
 package tokenhash
 
 import (
