@@ -22,8 +22,8 @@ import (
 //   - Options.State.
 //   - The hash of a [statemachine.Hasher].
 //   - The output of Save, for a machine from [statemachine.InMemory]. If that output varies, as it
-//     does when Save iterates over a map, Agree ignores the order of the bytes. It then misses a
-//     difference that lies only in an order. If the bytes themselves vary, it compares nothing.
+//     does when Save iterates over a map, Agree ignores the order of the bytes. It then misses
+//     states that differ only in the order of their elements. If the bytes themselves vary, it compares nothing.
 //
 // Hashes and the output of Save are compared only among members that have the same features and
 // application version, and the output of Save only among machines of one type.
@@ -144,8 +144,8 @@ func describeHash(m statemachine.Machine) (string, error) {
 	return fmt.Sprintf("hash %016x", sum), err
 }
 
-// describeSaves describes the states of machines in memory by what they save. It returns nil
-// unless the descriptions differ, and remain the same each time the machines save their states.
+// describeSaves describes the states of machines in memory by the output of Save. It returns nil if
+// the outputs are equal, or if the output of one machine varies between calls and so proves nothing.
 func (c *Cluster) describeSaves(members []*Member) []string {
 	seeded := containsType(memoryType(members[0].Machine), isSeed)
 	var first [2][]string // with and without the order of the bytes; nil if it shows no difference
@@ -153,7 +153,7 @@ func (c *Cluster) describeSaves(members []*Member) []string {
 		var now [2][]string
 		for _, m := range members {
 			s, err := c.save(m)
-			if err != nil || seeded && !s.text { // compression and checksums turn an order into other bytes
+			if err != nil || seeded && !s.text { // with compression or checksums, another order of a map gives other bytes
 				return nil
 			}
 			const format = "Save writes data with the digest %.8x (set Options.State if equal states can be saved differently)"

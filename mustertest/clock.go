@@ -25,8 +25,8 @@ import (
 // file for the clockReport.
 const reportVariable = "MUSTERTEST_CLOCK_REPORT"
 
-// clockJump changes every field of a date and a time, when it is added to the first instant of a
-// synctest bubble. That includes the day of the week and the quarter.
+// clockJump is added to the start time of a synctest bubble. It is chosen so that every field of the
+// date and the time changes, including the day of the week and the quarter.
 const clockJump = (40*365+138)*24*time.Hour + 13*time.Hour + 17*time.Minute + 19*time.Second + 123456789
 
 // clockReport is the result of applying the test log at different times.
@@ -44,8 +44,8 @@ type hashedLog struct {
 
 // clock tests that the machine doesn't depend on the time.
 //
-// Only a synctest bubble can change the time. But a correct machine may end the process there,
-// for example by passing a channel to a goroutine outside. So the bubbles run in a second process.
+// Only a synctest bubble can change the time. But even a correct machine may crash the process in a bubble,
+// for example by passing a channel to a goroutine outside it. So the bubbles run in a second process.
 func (w *harness) clock() {
 	if file := os.Getenv(reportVariable); file != "" {
 		b, err := json.Marshal(w.atDifferentTimes())
@@ -106,7 +106,8 @@ func (w *harness) askSecondProcess(timeout time.Duration) (report clockReport, e
 
 // atDifferentTimes applies the test log in bubbles with different clocks.
 func (w *harness) atDifferentTimes() clockReport {
-	// Goroutines that the machine's packages start at their first use must not belong to a bubble.
+	// Use the machine once outside a bubble: its packages may start goroutines at their first use, and
+	// these must not belong to a bubble.
 	w.record(1, withCommands)
 	report := clockReport{Hash: w.hashLog()}
 

@@ -163,7 +163,7 @@ func (j *Journal) restoreLocked(dir string, through uint64) error {
 	if err != nil {
 		return err
 	}
-	// After a crash in between, the journal is empty, and Restore is called again.
+	// A crash between Truncate and Write leaves the journal empty. Restore is then called again.
 	if err := j.file.Truncate(0); err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (w *harness) run(t *testing.T, r rule) (err error) {
 		if p := recover(); p != nil {
 			v, ok := p.(violation)
 			if !ok {
-				panic(p) // of the machine
+				panic(p) // the machine has panicked
 			}
 			err = v.error
 		}
@@ -135,7 +135,7 @@ type subject struct {
 	through uint64   // the index up to which entries were applied
 	results []string // results of the wanted entries, in order
 
-	captures []chan struct{} // each is closed when its capture is
+	captures []chan struct{} // one for each capture; closed when that capture has been closed
 }
 
 func (w *harness) start(dir string) *subject {

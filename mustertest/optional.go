@@ -73,7 +73,7 @@ func (w *harness) hashShowsDifferences() {
 			continue
 		}
 		b := w.fresh(index - 1)
-		withoutCommands(b, index) // State may include the index
+		withoutCommands(b, index) // b must reach the same index, because State may include it
 		if x, y := a.state(), b.state(); x != y && a.hash() == b.hash() {
 			fail("different states have the same hash %016x:\n%s\n%s\n%s", a.hash(), x, y, cause)
 		}
@@ -109,7 +109,7 @@ func (w *harness) checkCommandsAreValid() {
 	}
 }
 
-// captured is what a capture has written.
+// captured holds the checkpoint and the hash that a capture has produced.
 type captured struct {
 	dir    string
 	hash   uint64

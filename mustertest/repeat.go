@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// trace is what one machine showed while it applied the test log.
+// trace holds the results and the states of one machine while it applied the test log.
 type trace struct {
 	results []string
 	points  []point
@@ -165,25 +165,26 @@ func (w *harness) reload(dir string, index uint64) reloaded {
 	return r
 }
 
-// equalities are the ways to compare reloaded machines. Each fails for some correct machines.
+// equalities are the ways to compare reloaded machines. Each reports a difference for some correct
+// machines, so checkpointsDiffer first finds out which of them are reliable for the machine under test.
 var equalities = []func(a, b reloaded) bool{
 	func(a, b reloaded) bool { return !a.inMemory || a.exact == b.exact },
 	func(a, b reloaded) bool { return a.counts == b.counts },
 	func(a, b reloaded) bool {
-		// A machine with channels may have goroutines that write to it.
+		// A machine with channels may have goroutines that change its fields.
 		t := memoryType(a.Machine)
 		return t == nil || containsType(t, isChan) || reflect.DeepEqual(a.Machine, b.Machine)
 	},
 }
 
-// variation names an equality that has failed for equal states at an index.
+// variation names an element of equalities that has reported a difference between equal states at an index.
 type variation struct {
 	index    uint64
 	equality int
 }
 
-// checkpointsDiffer reports whether two checkpoints at an index hold different states. They do if
-// they differ by an equality that holds whenever one checkpoint is restored and written again.
+// checkpointsDiffer reports whether two checkpoints at an index hold different states. It trusts only
+// those equalities that find no difference when one checkpoint is restored and written again many times.
 func (w *harness) checkpointsDiffer(a, b string, index uint64) (differ bool) {
 	if mustReadSaved(a).exact == mustReadSaved(b).exact {
 		return false

@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// samples is how often something must give the same result to count as independent of the
+// samples is the number of equal results after which an operation counts as independent of the
 // iteration order of maps. A map with two keys changes its order only once in eight
 // iterations, so 128 samples miss it with a probability of 4e-8.
 const samples = 128
@@ -51,8 +51,8 @@ func readSaved(dir string) (saved, error) {
 	return s, err
 }
 
-// memoryType returns the type of the Memory that statemachine.InMemory made into m. It returns
-// nil for all other machines.
+// memoryType returns the type of the Memory that m wraps, if m is from statemachine.InMemory.
+// It returns nil for all other machines.
 func memoryType(m statemachine.Machine) reflect.Type {
 	memory := reflect.TypeFor[statemachine.Memory]()
 	for v := reflect.Indirect(reflect.ValueOf(m)); v.Kind() == reflect.Struct && v.NumField() > 0; v = reflect.Indirect(v.Field(0)) {

@@ -14,8 +14,8 @@ const (
 	preambleTimeout = 5 * time.Second
 	// maxPending is the maximum number of connections that have not been passed to a group.
 	maxPending = 512
-	// minPendingTime replaces preambleTimeout while there are maxPending connections. So silent clients can't keep
-	// members out, and members that all connect at once don't displace each other.
+	// minPendingTime replaces preambleTimeout while maxPending connections are pending. It is short, so that silent
+	// clients can't keep members out. It is not zero, so that members that connect at once don't displace each other.
 	minPendingTime = 250 * time.Millisecond
 	// backlog is the maximum number of connections that wait for the Accept of one group.
 	backlog = 128

@@ -19,7 +19,7 @@ type Port struct {
 	network   muster.Network
 	listener  net.Listener
 	requested string // the address that was passed to Listen
-	addr      string // the same with the actual port
+	addr      string // requested, with the port that the listener has got
 
 	acceptErrs chan error    // unbuffered; see accept
 	routed     chan struct{} // capacity 1: a connection has left pending
@@ -86,8 +86,8 @@ func (p *Port) Config(group string, cfg muster.Config) muster.Config {
 // Network returns the network of the named group, for [muster.Config.Network]. PeerListen must then be [Port.Addr].
 // [Port.Config] sets both.
 //
-// A name has 1 to 255 bytes, and is case-sensitive. Only one node of a group can run on p at a time. Otherwise
-// [muster.Start] returns an error.
+// A name has 1 to 255 bytes, and is case-sensitive. Only one node of a group can run on p at a time.
+// [muster.Start] returns an error for an invalid name, and for a second node.
 func (p *Port) Network(group string) muster.Network { return groupNetwork{p, group} }
 
 // Close stops listening, and returns when all goroutines of p have ended. It may be called more than once.

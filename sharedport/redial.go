@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// redialPause is how long dials to an address are collected after it has refused a connection. It must be short
-// compared with the time that a node waits before it replaces a crashed leader.
+// redialPause is how long dials to an address wait after it has refused a connection, to share one attempt.
+// It must be short compared with the time that a node waits before it replaces a crashed leader.
 const redialPause = 2 * time.Millisecond
 
 // redial is one attempt to connect that several groups wait for.
@@ -20,7 +20,7 @@ const redialPause = 2 * time.Millisecond
 type redial struct {
 	due     chan struct{} // closed when the attempt may begin; no caller joins it afterwards
 	begun   atomic.Bool
-	done    chan struct{} // closed when refusal is valid
+	done    chan struct{} // closed when the attempt has ended, and refusal is set
 	refusal error         // nil if the attempt had any other result
 }
 

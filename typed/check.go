@@ -18,8 +18,8 @@ func implements[I any](t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
 }
 
-// embedsTime reports whether t is a struct that has the methods of time.Time, which don't
-// encode its other fields.
+// embedsTime reports whether t is a struct that embeds time.Time. Such a struct inherits the methods
+// that encode a time, and these ignore its other fields.
 func embedsTime(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct || t.NumField() < 2 {
 		return false
@@ -28,8 +28,8 @@ func embedsTime(t reflect.Type) bool {
 	return ok && f.Anonymous && f.Type == timeType
 }
 
-// checkJSON returns an error if package json would not restore each value of t. fallible is
-// true if decoding may fail for some values.
+// checkJSON returns an error if a value of t could lose data in a round trip through JSON.
+// fallible is true if decoding may fail for some values.
 func checkJSON(t reflect.Type, isState bool) (fallible bool, err error) {
 	c := jsonCheck{isState: isState}
 	err = c.check(t, t.String(), place{addressable: true, made: true})
@@ -42,7 +42,7 @@ type jsonCheck struct {
 	outer    []reflect.Type // the types that are being checked
 }
 
-// place says where a value is stored.
+// place describes the position of a value within the type that is checked.
 type place struct {
 	addressable bool // package json can call methods with a pointer receiver
 	made        bool // makeMaps reaches the value
@@ -123,7 +123,7 @@ func (c *jsonCheck) checkFields(t reflect.Type, path string, at place, names map
 	return nil
 }
 
-// makeMaps makes v if it is a map, and the maps in its exported fields if it is a struct.
+// makeMaps sets v to an empty map if v is a map. If v is a struct, it does so for the exported fields.
 func makeMaps(v reflect.Value) {
 	switch {
 	case v.Kind() == reflect.Map && v.CanSet():
@@ -135,7 +135,7 @@ func makeMaps(v reflect.Value) {
 	}
 }
 
-// isFlat reports whether a copy of a value of type t shares nothing that can change.
+// isFlat reports whether a copy of a value of type t shares no mutable memory with the original.
 func isFlat(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Struct:

@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// This file has the two tables that recognize a repeated command. Whether a table knows a command
-// depends only on the log. The stored outcomes don't: versions of a program may encode the same
-// result differently. So outcomes are not hashed, and their size never decides what is forgotten.
+// This file has the two tables that recognize a repeated command. Which commands a table holds
+// depends only on the log. The stored outcomes may differ between members, because versions of a program
+// may encode the same result differently. So outcomes are not hashed, and their size never decides which
+// commands are dropped.
 
 const (
 	// maxSlots limits the concurrent calls of Submit on one replica. Further calls wait.
@@ -107,7 +108,7 @@ type keyRecord struct {
 	key    keyHash
 	digest uint64 // hash of the command
 	seq    uint64
-	added  uint64 // keyTable.elapsed at that time
+	added  uint64 // keyTable.elapsed when the key was added
 }
 
 func (k keyRecord) hash() uint64 {
@@ -153,8 +154,8 @@ func (t *keyTable) outcome(i int) []byte {
 
 // expire removes the keys that are older than window at the replicated time now.
 func (t *keyTable) expire(now int64, window time.Duration) {
-	// A key is kept for two steps more than the window, because a clock that jumps forward adds a
-	// step in which no time has passed.
+	// elapsed grows by at most maxStep at a time. A clock that jumps forward adds maxStep although no time
+	// has passed. To tolerate two such jumps, a key is kept for 2*maxStep longer than the window.
 	maxStep := uint64(window / 8)
 	t.elapsed += min(uint64(now-t.lastTime), maxStep)
 	t.lastTime = now

@@ -32,7 +32,7 @@
 //
 // The state begins as its zero value, except that maps in its exported fields are empty instead of
 // nil. It is kept in memory. No two pointers, maps or slices in it may refer to the same memory,
-// because they would not after a snapshot.
+// because a snapshot would restore them as separate copies.
 //
 // Values are encoded by their methods MarshalBinary and UnmarshalBinary if they have them, and
 // otherwise by [Options.Codec] or as JSON. [Start] refuses types of which JSON would lose a part,

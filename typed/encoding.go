@@ -77,7 +77,7 @@ func (c coder) decode(data []byte, v any) error {
 }
 
 // decodeAll is like decode, but returns an error for an unknown JSON field that is not empty.
-// Empty fields are what a later version of the program writes before it uses them.
+// An empty field is ignored, because a later version of the program writes its new fields before it uses them.
 func (c coder) decodeAll(data []byte, v any) error {
 	if c.codec != nil {
 		return c.decode(data, v)
@@ -134,8 +134,8 @@ func decodeKnownFields(data []byte, v any) bool {
 	return true
 }
 
-// lostField returns the path of a value in the JSON document before that is not empty and is
-// missing in after.
+// lostField compares two decoded JSON documents. It returns the path of a non-empty value that is in
+// before, but not in after.
 func lostField(before, after any) (path string, lost bool) {
 	switch before := before.(type) {
 	case map[string]any:
@@ -167,7 +167,7 @@ func lostField(before, after any) (path string, lost bool) {
 const zeroTimeJSON = "0001-01-01T00:00:00Z"
 
 // replacedInvalidUTF8 reports whether json.Marshal has replaced bytes of a string while it
-// produced data. It writes an escape for those, and no escape for a real U+FFFD.
+// produced data. Marshal writes \ufffd for an invalid byte, but doesn't escape a real U+FFFD.
 func replacedInvalidUTF8(data []byte) bool {
 	for {
 		i := bytes.IndexByte(data, '\\')

@@ -12,9 +12,9 @@ var (
 	// ErrRejected means that the apply function returned an error for the command. The error
 	// that [Replica.Submit] returns has the text of that error, and wraps it.
 	//
-	// A repeated command gets a copy of the first error, which consists of texts: errors.Is
-	// matches each error with the same text as one that the first error wrapped, and errors.As
-	// finds nothing.
+	// A repeated command gets a copy of the first error. The copy holds only the texts of that error
+	// and of the errors that it wraps. So errors.Is matches any error with one of these texts, and
+	// errors.As finds nothing.
 	ErrRejected = errors.New("command rejected")
 
 	// ErrUnknownCommand is for the apply function to return, before it changes the state, for a

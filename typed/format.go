@@ -16,8 +16,8 @@ import (
 //	the encoded command
 //
 // Numbers with a stated size are big-endian, and the others are uvarints. Later formats must
-// begin with the checksum and the format too. The checksum tells them from bytes that were passed
-// to Node.Propose directly, which must not stop the members.
+// begin with the checksum and the format too. A command in a later format stops the member, and other
+// bytes that were passed to Node.Propose must not. The checksum tells the two apart.
 const commandFormat = 1
 
 const (
@@ -25,7 +25,7 @@ const (
 	kindKey     = 2
 )
 
-// envelope is a command with what the members need to apply it exactly once.
+// envelope is a command with the data that the members need to apply it exactly once.
 type envelope struct {
 	kind    uint64
 	program int   // application version of the member that has submitted the command

@@ -33,7 +33,7 @@ const (
 	pauseBudget = 100_000
 	// bytesPerElement is the number of bytes of a string that count as one element.
 	bytesPerElement = 256
-	// maxDepth ends the hashing of a value that refers to itself.
+	// maxDepth is the depth at which hashing stops, in case a value refers to itself.
 	maxDepth = 100_000
 )
 
@@ -67,7 +67,7 @@ func hashString(s string) uint64 {
 	return h
 }
 
-// share returns the budget of each of n parts.
+// share divides a budget among n parts, and returns the budget of one part.
 func share(budget, n int) int {
 	if budget == unlimited || n == 0 {
 		return budget
@@ -75,8 +75,8 @@ func share(budget, n int) int {
 	return budget / n
 }
 
-// hash returns the hash of v. It visits about budget elements of maps and slices at most. Which
-// ones depends only on v, so that all members choose the same.
+// hash returns the hash of v. It visits about budget elements of maps and slices at most. The choice
+// of these elements depends only on v, so that all members visit the same.
 func (h *hasher) hash(v reflect.Value, budget int) uint64 {
 	if !v.IsValid() || h.err != nil {
 		return 0

@@ -24,8 +24,8 @@ type machine[S, C, R any] struct {
 	contents contents[S, R]
 	changed  atomic.Pointer[chan struct{}] // closed at the next change; nil if nobody waits
 
-	// keysMu is held in addition to change contents.keys. It is never held during a call of the
-	// application, so that a submission from there gets an error instead of a deadlock.
+	// A change of contents.keys needs keysMu as well as mu. keysMu is never held while the application's
+	// code runs, so that a submission from that code gets an error instead of a deadlock.
 	keysMu sync.Mutex
 
 	command     C // memory for the command that is being applied
@@ -55,7 +55,7 @@ func (m *machine[S, C, R]) Apply(data []byte) statemachine.Result {
 	var zero C
 	m.command = zero
 	if err := m.commands.decodeAll(e.command, &m.command); err != nil {
-		// The member that has submitted the command can decode it, and so applies it.
+		// Skipping the command would make the states differ: the member that has submitted it applies it.
 		return statemachine.Stop(m.notUnderstood("a command", e.program, err))
 	}
 	m.mu.Lock()
@@ -86,11 +86,12 @@ func (m *machine[S, C, R]) applyOnce(e *envelope) (response[R], error) {
 	} else if last := c.sessions.last(e.session, e.slot); e.number == last.number {
 		return response[R]{outcome: last.outcome}, nil
 	} else if e.number < last.number {
-		return response[R]{err: errForgotten}, nil // its caller has returned
+		return response[R]{err: errForgotten}, nil // a late retry: the Submit of this command has already returned
 	}
-	// The tables don't know the command. That proves that it is new, unless it is a retry and they
-	// have forgotten a command that was applied since its first attempt. No clock is involved.
-	// A first attempt can't follow its retry: a member's proposals keep their order in the log.
+	// The command is in neither table, so it is new, with one exception. If it is a retry, and the tables
+	// have dropped a command that was applied since the first attempt, the dropped command may be this one.
+	// A first attempt needs no such check. It can't come after its retry, because a member's proposals keep
+	// their order in the log.
 	if e.retryAfter != 0 && e.retryAfter <= forgotten {
 		return response[R]{err: errForgotten}, nil
 	}
@@ -131,7 +132,7 @@ func (m *machine[S, C, R]) findKey(e *envelope) (response[R], bool) {
 	return response[R]{outcome: outcome[R]{stored: stored}}, ok
 }
 
-// maxClockSkew is the distance from the replicated time above which a member's clock is logged.
+// maxClockSkew is the difference between a member's clock and the replicated time above which a warning is logged.
 const maxClockSkew = time.Minute
 
 // advance moves the replicated time and version forward to those of e.
@@ -157,8 +158,8 @@ func (m *machine[S, C, R]) call(info Info) (result R, rejected *rejection) {
 			rejected = newRejection(fmt.Errorf("%w: %v", ErrPanicked, p))
 		}
 	}()
-	// An earlier version can submit a command that only a later one knows, for example one that
-	// names an operation by a string. The earlier version rejects it, so this one must too.
+	// An earlier version of the program can submit a command that only a later version knows, for example
+	// by naming an operation in a string. The earlier version rejects the command, so this version must too.
 	if needed := minVersion(&m.command); needed > info.Version {
 		return result, newRejection(fmt.Errorf("%w: it needs application version %d", ErrUnknownCommand, needed))
 	}
@@ -169,7 +170,7 @@ func (m *machine[S, C, R]) call(info Info) (result R, rejected *rejection) {
 	return result, rejected
 }
 
-// publish announces a change of the contents. The caller holds mu.
+// publish wakes the callers that wait for a change of the contents. The caller holds mu.
 func (m *machine[S, C, R]) publish() {
 	m.applied.Store(m.contents.seq)
 	if m.changed.Load() != nil {

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// program is what the application has passed to New, with what follows from its types.
+// program holds the arguments of New, and the coders and properties that are derived from the types.
 type program[S, C, R any] struct {
 	apply func(*S, C, Info) (R, error)
 	opt   Options // with defaults
@@ -53,7 +53,7 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 		checkMethod(command, "MinVersion", implements[versioned](command), "MinVersion() int"))
 }
 
-// checkMethod returns an error if t has the named method, but it would not be called.
+// checkMethod returns an error if t has the named method with a wrong signature, so that it would never be called.
 func checkMethod(t reflect.Type, name string, called bool, want string) error {
 	if _, has := reflect.PointerTo(t).MethodByName(name); has && !called {
 		return fmt.Errorf("the method %s of %v must have the signature %s", name, t, want)
@@ -96,7 +96,7 @@ func (p *program[S, C, R]) encodeCommand(command *C) ([]byte, error) {
 }
 
 // digest returns the hash by which a command is compared with an earlier one under the same key.
-// It avoids the encoding if it can, because that changes when a later version adds a field.
+// If possible it hashes the value, because the encoding changes when a later version adds a field.
 func (p *program[S, C, R]) digest(command *C, encoded []byte) (uint64, error) {
 	if !p.commands.plain {
 		return hashBytes(encoded), nil
@@ -111,7 +111,7 @@ func (p *program[S, C, R]) stored(o outcome[R]) []byte {
 	if !o.isValue {
 		return o.stored
 	}
-	defer func() { // a panic would end all members, at every start
+	defer func() { // an unrecovered panic would end all members, again at every start
 		if cause := recover(); cause != nil {
 			p.opt.Logger.Error("encoding the result of a command panicked", "panic", cause)
 		}
@@ -124,7 +124,7 @@ func (p *program[S, C, R]) stored(o outcome[R]) []byte {
 	return append(append(make([]byte, 0, 1+len(data)), storedResult), data...)
 }
 
-// result returns what the caller gets for o.
+// result converts o to the result and the error that Submit returns.
 func (p *program[S, C, R]) result(o outcome[R]) (R, error) {
 	var zero R
 	switch {
@@ -147,8 +147,8 @@ func (p *program[S, C, R]) tooOld(what string, needed int) error {
 	return fmt.Errorf("%s needs application version %d, but this program has version %d; upgrade it", what, needed, p.opt.AppVersion)
 }
 
-// notUnderstood returns the error for a command or a snapshot that a program with the version
-// writer has written, and for which this one has got err.
+// notUnderstood returns the error for a command or a snapshot that this program can't decode or apply.
+// writer is the application version that has written it, and err is the cause.
 func (p *program[S, C, R]) notUnderstood(what string, writer int, err error) error {
 	advice := "upgrade this member"
 	if writer <= p.opt.AppVersion {

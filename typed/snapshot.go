@@ -134,8 +134,8 @@ func (t *keyTable) load(r *reader, maxBytes int) {
 	}
 }
 
-// hash returns the hash of c. If the state has no Hash method, the given number of its elements
-// is hashed at most.
+// hash returns the hash of c. If the state has no Hash method, at most the given number of its
+// elements are hashed.
 func (p *program[S, C, R]) hash(c *contents[S, R], budget int) (uint64, error) {
 	var state uint64
 	var err error

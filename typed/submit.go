@@ -57,7 +57,7 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 			return zero, fmt.Errorf("encode the command: %w", err)
 		}
 	}
-	// With a state from long ago, retryAfter would be so low that every retry is refused.
+	// retryAfter is derived from the local state. If that state lagged far behind, every retry would be refused.
 	if !r.caughtUp.Load() {
 		if err := r.catchUp(ctx); err != nil {
 			return zero, err
@@ -90,7 +90,7 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error) {
 	node, own := r.node.Load(), r.machine.opt.AppVersion
 	required := node.RequiredVersion()
-	switch { // all members might stop at such a command
+	switch { // a command that needs a later version than this program's might stop all members
 	case needed > own:
 		return 0, fmt.Errorf("%w: %w", muster.ErrRefused, r.machine.tooOld("the command", needed))
 	case required > own:
@@ -107,15 +107,16 @@ func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error)
 			continue
 		}
 		if errors.Is(err, muster.ErrUnknownOutcome) {
-			err = errors.New(err.Error()) // the outcome of the command is known
+			err = errors.New(err.Error()) // drop ErrUnknownOutcome: the command itself was not proposed
 		}
 		return 0, withContext(ctx, fmt.Errorf("the command needs application version %d: %w", needed, err))
 	}
 }
 
-// propose proposes e until this member has applied it, or a command with its key.
+// propose proposes e repeatedly, until this member has applied e or another command with the same key.
 func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (response[R], error) {
-	// Nothing before next is this command: it has not been proposed yet, and its key is not known.
+	// next is the lowest sequence number that the command can get: it has not been proposed yet, and the
+	// check below returns if its key is known.
 	next := r.machine.applied.Load() + 1
 	if e.kind == kindKey {
 		if response, ok := r.machine.findKey(e); ok {
@@ -198,7 +199,7 @@ func withContext(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", err, ctx.Err())
 }
 
-// slot belongs to one submission at a time; see session.
+// slot numbers the commands of one submission at a time; see session.
 type slot struct {
 	index  int
 	number uint64 // of the last command
