@@ -23,6 +23,7 @@ func alone(t *testing.T, name, dir string) (addr string, stop func()) {
 	s, err := server.Start(t.Context(), server.Config{
 		Listen: "127.0.0.1:0",
 		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true},
+		Auth:   server.Auth{BcryptCost: 4}, // under the race detector, the default takes seconds for each password
 	})
 	if err != nil {
 		t.Fatal(err)
