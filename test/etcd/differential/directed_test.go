@@ -33,10 +33,14 @@ func (p *pair) testDowngrade(t *testing.T) {
 	p.compare(sessions, cancel)
 	for _, version := range []string{"", "3", "3.", "3.6", "3.6.", "3.6.0", "3.6.5", "v3.6.0", " 3.6.0", "3.6.0 ", "3.06.0", "3.6.00", "3.6.0-rc.1", "3.6.0-", "3.6.0+", "3.6.0-+", "3.6.0+x", "3.6.0+x+y", "3.6.0+x-y", "3.6-x", "3.6.0-ü", "3.6.0.1",
 		"3.7", "3.7.0", "3.7.3", "3.8.0", "3.5.0", "4.6.0", "2.6.0", "-3.6.0", "3.-6.0", "3.6.x", "x", "99999999999999999999.6.0", "３.６.０"} {
-		for _, action := range []pb.DowngradeRequest_DowngradeAction{pb.DowngradeRequest_VALIDATE, pb.DowngradeRequest_ENABLE, 7, -1} {
-			p.compare(sessions, downgrade(action, version))
+		validate, enable := downgrade(pb.DowngradeRequest_VALIDATE, version), downgrade(pb.DowngradeRequest_ENABLE, version)
+		p.compare(sessions, validate, downgrade(7, version), downgrade(-1, version))
+		if sessions[0].play(validate).Err != nil {
+			p.compare(sessions, enable)
+		} else { // etcd would accept it, and might lower its cluster version before the cancellation arrives
+			p.report(enable.String(), sessions[1].play(validate), sessions[1].play(enable))
 		}
-		p.compare(sessions, cancel, cancel)
+		p.compare(sessions, cancel)
 	}
 }
 
