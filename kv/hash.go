@@ -135,6 +135,16 @@ const (
 // purged, until visit fails. It skips the others, so the result is the same on all members,
 // however far their purges have got. db must not change meanwhile.
 func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h history, visit func(mvcc.Change) error) error {
+	return scanVersions(ctx, db, rev, compacted, func(c mvcc.Change, isReadable bool) error {
+		if isReadable || h == withEvents {
+			return visit(c)
+		}
+		return nil
+	})
+}
+
+// scanVersions is like eachVersion with withEvents. It also tells visit whether a range can return the version.
+func scanVersions(ctx context.Context, db pebble.Reader, rev, compacted int64, visit func(c mvcc.Change, isReadable bool) error) error {
 	var r mvcc.Reader // used to decode versions
 	var seen []byte   // the last key that has a version at the compacted revision
 	var left int      // bytes until the iterator is replaced
@@ -149,12 +159,12 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h 
 			return false, err
 		}
 		left -= mvcc.BatchBytes(c.Key, c.Value)
-		kept := c.Main > compacted || !c.Deleted() && !bytes.Equal(c.Key, seen)
+		isReadable := c.Main > compacted || !c.Deleted() && !bytes.Equal(c.Key, seen)
 		if c.Main == compacted {
-			kept, seen = kept || h == withEvents, append(seen[:0], c.Key...)
+			seen = append(seen[:0], c.Key...)
 		}
-		if kept && c.Main <= rev {
-			err = visit(c)
+		if (isReadable || c.Main == compacted) && c.Main <= rev {
+			err = visit(c, isReadable)
 		}
 		if c.Main < compacted { // older versions of this key can't be read any more
 			it.NextPrefix()
@@ -173,7 +183,7 @@ func eachVersion(ctx context.Context, db pebble.Reader, rev, compacted int64, h 
 	return nil
 }
 
-// iteratorBytes is how much eachVersion reads with one iterator. An iterator keeps all tables on disk
+// iteratorBytes is how much scanVersions reads with one iterator. An iterator keeps all tables on disk
 // that existed when it was opened, so a slow reader could otherwise double the size of the store.
 const iteratorBytes = 8 << 20
 

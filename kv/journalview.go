@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -83,15 +82,10 @@ func (v *journalView) Versions(ctx context.Context, visit func(etcdsnap.Change) 
 	st := v.state
 	h := newVersionHash(newHash(), st.Current, st.Compacted)
 	kv := &mvccpb.KeyValue{}
-	var seen []byte // the last key that has a version at the compacted revision
 	var unreported, percent int
-	err := eachVersion(ctx, v.snapshot, st.Current, st.Compacted, withEvents, func(c mvcc.Change) error {
-		// The hash covers only the versions that a range can return.
-		if c.Main != st.Compacted || !c.Deleted() && !bytes.Equal(c.Key, seen) {
+	err := scanVersions(ctx, v.snapshot, st.Current, st.Compacted, func(c mvcc.Change, isReadable bool) error {
+		if isReadable { // as in hashVersions
 			h.add(&c)
-		}
-		if c.Main == st.Compacted {
-			seen = append(seen[:0], c.Key...)
 		}
 		if unreported += mvcc.BatchBytes(c.Key, c.Value); unreported >= progressBytes && progress != nil {
 			unreported, percent = 0, max(percent, v.percentBefore(c.Key))
