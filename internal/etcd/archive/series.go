@@ -131,19 +131,19 @@ var markerFields = regexp.MustCompile(`^format: ([1-9][0-9]{0,8})\r?\n(?:id: ([0
 
 // Mark makes sure that the series has its marker file, and returns the random ID in that file.
 // Members that get different IDs don't share the target. A damaged marker is replaced, with a new ID.
-func Mark(ctx context.Context, t target.Target, series string) (id string, created bool, err error) {
+func Mark(ctx context.Context, t target.Target, series string) (id string, err error) {
 	if id, err = readMarker(ctx, t, series); id != "" || err != nil {
-		return id, false, err
+		return id, err
 	}
-	name, own := path.Join(series, markerName), randomHex(16)
-	if err := t.Put(ctx, name, strings.NewReader(fmt.Sprintf(markerText, formatVersion, own)), 0); err != nil {
-		return "", false, err
+	name, text := path.Join(series, markerName), fmt.Sprintf(markerText, formatVersion, randomHex(16))
+	if err := t.Put(ctx, name, strings.NewReader(text), 0); err != nil {
+		return "", err
 	}
 	// Another member may have written its marker meanwhile.
 	if id, err = readMarker(ctx, t, series); id == "" && err == nil {
 		err = fmt.Errorf("%s was written to %s, but can't be read back", name, t)
 	}
-	return id, id == own, err
+	return id, err
 }
 
 // readMarker returns the ID of a series, or "" if its marker is missing or damaged.

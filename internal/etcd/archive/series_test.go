@@ -107,34 +107,34 @@ func TestTheFolderOfASeriesIsATargetToo(t *testing.T) {
 
 func TestMembersThatShareATargetGetOneID(t *testing.T) {
 	d, name := newFolder(t), "s/"+markerName
-	mark := func(d folder, wantCreated bool) string {
+	mark := func(d folder) string {
 		t.Helper()
-		id, created, err := Mark(t.Context(), d, "s")
-		if id == "" || created != wantCreated || err != nil {
-			t.Fatalf("got %q, %t, %v; want an ID and %t", id, created, err, wantCreated)
+		id, err := Mark(t.Context(), d, "s")
+		if id == "" || err != nil {
+			t.Fatalf("got %q, %v; want an ID", id, err)
 		}
 		return id
 	}
-	id := mark(d, true)
-	if mark(d, false) != id || mark(newFolder(t), true) == id {
+	id := mark(d)
+	if mark(d) != id || mark(newFolder(t)) == id {
 		t.Error("the IDs don't show whether the target is shared")
 	}
 	whole := must(os.ReadFile(d.path(name)))
 	for _, damaged := range [][]byte{nil, whole[:20], make([]byte, 5000)} {
 		d.write(name, damaged)
 		must(ReadSeries(t.Context(), d, "s"))
-		if mark(d, true) != mark(d, false) {
+		if repaired := mark(d); repaired == id || mark(d) != repaired {
 			t.Errorf("the marker %q is not repaired", damaged)
 		}
 	}
 
 	cause := errors.New("no route")
-	if _, _, err := Mark(t.Context(), hookedTarget{d, func(string) error { return cause }}, "s"); !errors.Is(err, cause) {
+	if _, err := Mark(t.Context(), hookedTarget{d, func(string) error { return cause }}, "s"); !errors.Is(err, cause) {
 		t.Errorf("a marker that can't be read: got %v", err)
 	}
 
 	d.write(name, []byte("format: 2\nsomething else\n"))
-	_, _, err := Mark(t.Context(), d, "s")
+	_, err := Mark(t.Context(), d, "s")
 	wantError(t, err, "version 2", "newer release")
 	_, err = FindSeries(t.Context(), d)
 	wantError(t, err, name, "newer release")

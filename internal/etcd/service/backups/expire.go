@@ -14,14 +14,11 @@ const leftoverAge = 10 * time.Minute
 // expire deletes the files that the retention policy no longer needs. It is called only after a full backup was
 // verified, so a failed backup never causes a deletion.
 func (u *uploader) expire(ctx context.Context, verified *full) error {
-	if err := u.scrub(ctx, false); err != nil { // a damaged file must not be kept in place of an intact one
+	series, err := u.scrub(ctx, false) // a damaged file must not be kept in place of an intact one
+	if err != nil {
 		return err
 	}
 	if err := u.checkClocks(ctx, verified.Time); err != nil {
-		return err
-	}
-	series, err := u.list(ctx)
-	if err != nil {
 		return err
 	}
 	expired := series.Expired(u.policy.keep, verified.Name, u.isDamaged)

@@ -81,7 +81,7 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	}
 	defer t.Close()
 	if req.Series != "" {
-		if resp.Marker, _, err = archive.Mark(ctx, t, req.Series); err != nil {
+		if resp.Marker, err = archive.Mark(ctx, t, req.Series); err != nil {
 			return resp, err
 		}
 	}

@@ -61,7 +61,7 @@ type progress struct {
 	Failures  map[task]failure `json:"failures,omitempty"`
 }
 
-// point is an [archive.Point] whose position is stored too.
+// point is an [archive.Point] with other JSON tags. The record needs the position, which the API leaves out.
 type point struct {
 	Position journal.Position `json:"position"`
 	Revision int64            `json:"revision"`

@@ -31,12 +31,12 @@ func (u *uploader) scrubInterval() time.Duration {
 }
 
 // scrub looks for missing and damaged files. It reads all new and rewritten files, and some of the unchanged
-// ones. If all is set, it reads every file.
-func (u *uploader) scrub(ctx context.Context, all bool) error {
+// ones. If all is set, it reads every file. It returns the listing that it has checked.
+func (u *uploader) scrub(ctx context.Context, all bool) (*archive.Series, error) {
 	before, began := u.current(), time.Now()
 	series, err := u.listExpecting(ctx, func(s *archive.Series) bool { return len(u.findMissing(before, s)) == 0 })
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if st := u.current(); st.Marker != before.Marker { // list may have reset the inventory
 		before = st
@@ -53,7 +53,7 @@ func (u *uploader) scrub(ctx context.Context, all bool) error {
 		_, err := archive.Check(ctx, u.target, f)
 		damaged := errors.Is(err, archive.ErrDamaged) || errors.Is(err, fs.ErrNotExist)
 		if err != nil && !damaged {
-			return err
+			return nil, err
 		}
 		if damaged && !u.isDamaged(f.Name) {
 			found = append(found, damage{Name: f.Name, Tag: f.Tag, Text: errorText(err), Found: began})
@@ -83,14 +83,14 @@ func (u *uploader) scrub(ctx context.Context, all bool) error {
 				f.damaged, f.Tag = false, ""
 			}
 		}
-		return err
+		return nil, err
 	}
 	for _, d := range found[:min(len(found), maxDamage)] {
 		u.Log.Error("a backup on the target is damaged or missing", "err", d.Text)
 	}
 	maps.DeleteFunc(u.files, func(name string, _ *knownFile) bool { return listed[name].Name == "" })
 	u.scrubbed = time.Now()
-	return nil
+	return series, nil
 }
 
 // These set how fast unchanged files are read again: all of them within a day, and a small target sooner.

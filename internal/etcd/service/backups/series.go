@@ -104,7 +104,7 @@ func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (nam
 // checkMarker records the marker that this member reads. If the last uploader has read another marker, the two
 // don't share the target. This member then can't see the earlier files, so a full backup is due.
 func (u *uploader) checkMarker(ctx context.Context) error {
-	marker, _, err := archive.Mark(ctx, u.target, u.series)
+	marker, err := archive.Mark(ctx, u.target, u.series)
 	if err != nil {
 		return err
 	}

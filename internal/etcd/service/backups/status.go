@@ -21,6 +21,7 @@ func (s *backups) status(ctx context.Context) Status {
 	out := Status{
 		On: st.On, Settings: st.Settings, Configured: st.Configured, Series: st.Series, Problems: []Problem{},
 		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob,
+		Shipped: (*archive.Point)(st.Shipped),
 	}
 	for _, r := range s.reasons(st, now) {
 		out.Problems = append(out.Problems, Problem{Code: r.Code, Text: r.Text, Next: r.WayOut})
@@ -30,9 +31,6 @@ func (s *backups) status(ctx context.Context) Status {
 	}
 	if st.Verified != nil {
 		out.LastFull = &st.Verified.Full
-	}
-	if p := st.Shipped; p != nil {
-		out.Shipped = &archive.Point{Position: p.Position, Revision: p.Revision, Time: p.Time}
 	}
 	if !st.On || st.err != nil {
 		return out

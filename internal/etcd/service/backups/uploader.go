@@ -97,7 +97,10 @@ func (u *uploader) maintain(ctx context.Context) {
 				expiredFor = st.Verified.Name
 			}
 		case (now.Sub(u.scrubbed) >= u.scrubInterval() || st.hasFailed(taskScrub)) && scrubRetry.over():
-			_ = u.attempt(ctx, taskScrub, &scrubRetry, func(ctx context.Context) error { return u.scrub(ctx, false) })
+			_ = u.attempt(ctx, taskScrub, &scrubRetry, func(ctx context.Context) error {
+				_, err := u.scrub(ctx, false)
+				return err
+			})
 		case st.VerifyJob.Requested > st.VerifyJob.Done && st.endsGap(st.Verified) && !st.FullDue:
 			u.verifyOnRequest(ctx, st)
 		case !st.nextFull(u.policy.every, now).After(now) && fullRetry.over():

@@ -96,7 +96,7 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 // verifyOnRequest runs the job of `muster backup verify` for all requests in st.
 func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 	var result string
-	err := u.scrub(ctx, true)
+	_, err := u.scrub(ctx, true)
 	scrubbed := err == nil
 	if scrubbed {
 		result, err = u.verifyNewest(ctx, st.Verified)
