@@ -33,6 +33,7 @@ func isTemporary(base string) bool { return temporaryPattern.MatchString(base) }
 // directory is a target in a directory.
 type directory struct {
 	root    string // absolute
+	folder  string // see Options; may be empty
 	dataDir string // may be empty
 	fs      fsys.FS
 	disk    disk
@@ -43,16 +44,20 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 	if err != nil {
 		return nil, fmt.Errorf("target %s: %w", c.Directory(), err)
 	}
-	d := &directory{root: root, dataDir: opt.DataDir, fs: fsys.OS, disk: newDisk(root)}
+	if _, err := folderPrefix(opt.Folder); err != nil {
+		return nil, fmt.Errorf("target %s: %w", root, err)
+	}
+	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: fsys.OS, disk: newDisk(root)}
 	err = d.disk.run(ctx, func(func() error) error {
 		if d.dataDir != "" && isInside(root, d.dataDir) {
 			return fmt.Errorf("the directory is inside of the data directory %s, and would be lost with it", d.dataDir)
 		}
-		if _, err := os.Stat(root); opt.Create && errors.Is(err, fs.ErrNotExist) {
-			if err := os.MkdirAll(root, 0o700); err != nil {
+		dir := d.path(d.folder)
+		if _, err := os.Stat(dir); opt.Create && errors.Is(err, fs.ErrNotExist) {
+			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
-			return fsys.SyncAncestors(d.fs, root)
+			return fsys.SyncAncestors(d.fs, dir)
 		}
 		return d.checkRoot()
 	})
@@ -84,7 +89,7 @@ func resolveLinks(path string) string {
 	return path
 }
 
-// checkRoot returns an error if the directory is missing. The error does not wrap fs.ErrNotExist.
+// checkRoot returns an error if the directory or d.folder is missing. The error does not wrap fs.ErrNotExist.
 func (d *directory) checkRoot() error {
 	info, err := d.fs.Stat(d.root)
 	switch {
@@ -92,6 +97,11 @@ func (d *directory) checkRoot() error {
 		return errors.New("the directory does not exist: create it, or mount its disk")
 	case err == nil && !info.IsDir():
 		return errors.New("it is a file, not a directory")
+	case err != nil || d.folder == "":
+		return err
+	}
+	if _, err = d.fs.Stat(d.path(d.folder)); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("the folder %s is missing: mount its disk, or create the folder again if its files are lost", d.folder)
 	}
 	return err
 }
@@ -123,9 +133,9 @@ func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) 
 	}))
 }
 
-// makeFolder durably creates a folder and its parents, but never the root.
+// makeFolder durably creates a folder and its parents, but never the root or d.folder.
 func (d *directory) makeFolder(folder string) error {
-	if folder == "." {
+	if folder == "." || folder == d.folder {
 		return d.checkRoot()
 	}
 	dir := d.path(folder)

@@ -118,6 +118,23 @@ func TestOnlyOpenWithCreateMakesTheDirectory(t *testing.T) {
 	}
 }
 
+// A directory without the folder may be a mount point whose disk is not mounted.
+func TestOnlyOpenWithCreateMakesTheFolder(t *testing.T) {
+	c := Config{Location: t.TempDir()}
+	_, openErr := Open(t.Context(), c, Options{Folder: "a"})
+	target, err := Open(t.Context(), c, Options{Folder: "a", Create: true})
+	check(t, err)
+	check(t, put(t, target, "a/b/f", nil))
+	check(t, os.RemoveAll(filepath.Join(c.Location, "a")))
+	_, readErr := read(t, target, "a/b/f", 0)
+	for _, err := range []error{
+		openErr, put(t, target, "a/f", nil), put(t, target, "a/b/f", nil), readErr, listError(t, target),
+		target.Delete(t.Context(), "a/f"), target.Clean(t.Context(), "a", 0),
+	} {
+		wantError(t, err, "the folder a is missing")
+	}
+}
+
 func TestTargetInsideOfTheDataDirectoryIsRefused(t *testing.T) {
 	data, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
 	inside := []string{data, filepath.Join(data, "a", "b")}

@@ -47,11 +47,14 @@ type File struct {
 
 // Options configures [Open]. The zero value is valid.
 type Options struct {
-	// Create creates a missing directory. Without it no method does, so that backups don't end up on the
-	// disk below a mount point. Buckets are never created.
+	// Create makes Open create the directory and Folder if they are missing. The methods of Target never create
+	// either, so that backups don't end up on the disk below a mount point. Buckets are never created.
 	Create bool
-	// DataDir is the data directory of the member that writes. A target inside of it is refused. On its
-	// file system, Put fails before it uses the last free space.
+	// Folder names a folder that the directory must contain. If the directory is a mount point, it still exists
+	// while its disk is not mounted, and only the missing folder shows that. Buckets ignore Folder.
+	Folder string
+	// DataDir is the data directory of the member that writes. A target inside of DataDir is refused. If both
+	// are on one file system, Put fails before it uses the last free space.
 	DataDir string
 }
 

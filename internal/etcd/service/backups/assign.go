@@ -110,8 +110,7 @@ func candidates(members *cluster.Status, current cluster.NodeID) (list []cluster
 // firstThatWrites returns the first candidate that can write to the target, or 0.
 func (a *assigner) firstThatWrites(ctx context.Context, st *state, candidates []cluster.MemberStatus) cluster.NodeID {
 	for i, m := range candidates {
-		req := probeRequest{Target: st.Settings.Config, Series: st.Series, Create: st.mayCreate(m.ID)}
-		if a.probeAll(ctx, req, candidates[i:i+1])[0].ok() {
+		if a.probeAll(ctx, st.record, candidates[i:i+1])[0].ok() {
 			return m.ID
 		}
 	}

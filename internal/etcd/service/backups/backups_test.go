@@ -317,7 +317,7 @@ func TestDirectoryThatIsNotShared(t *testing.T) {
 	old := c.set(c.settings())
 	c.stop(0)
 	c.takeTargetAway()
-	c.check(os.Mkdir(c.dir, 0o700))
+	c.check(os.MkdirAll(filepath.Join(c.dir, old.Series), 0o700)) // `muster backup set` creates it on every member
 	c.start(0)
 	revision := c.put("a", "")
 	c.awaitShipped(revision)

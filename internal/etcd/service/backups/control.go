@@ -46,15 +46,19 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 	if !members.Features.Has(Feature) {
 		// A required feature can't be undone, so the target is probed first. That probe creates no series,
 		// because Require may fail.
-		if err := refuseUnlessOneWrites(s.probeAll(ctx, probeRequest{Target: p.Config, Create: true}, members.Members)); err != nil {
+		if err := refuseUnlessOneWrites(s.probeAll(ctx, &record{Settings: p.Settings}, members.Members)); err != nil {
 			return nil, err
 		}
 		if err := s.Node.Require(ctx, Feature); err != nil {
 			return nil, err
 		}
 	}
-	probes := s.probeAll(ctx, probeRequest{Target: p.Config, Series: series, Create: true}, members.Members)
+	probed := &record{Settings: p.Settings, Series: series}
 	sameTarget := old.On && old.Settings.Config == p.Config // other settings can be changed while the target is down
+	if sameTarget && series == old.Series {
+		probed.Markers = old.Markers // so that the probes don't create the folder on the disk below a mount point
+	}
+	probes := s.probeAll(ctx, probed, members.Members)
 	if err := refuseUnlessOneWrites(probes); err != nil && !sameTarget {
 		return nil, err
 	}

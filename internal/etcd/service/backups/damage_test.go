@@ -87,6 +87,33 @@ func TestConfiguredDirectoryIsNotCreatedAgain(t *testing.T) {
 	}
 }
 
+// While its disk is not mounted, a mount point is an empty directory on the disk below.
+func TestNothingIsWrittenToAnEmptyMountPoint(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	s := c.settings()
+	series := c.set(s).Series
+	mount := c.takeTargetAway()
+	c.check(os.Mkdir(c.dir, 0o700))
+	revision := c.put("a", "")
+	c.put("b", "")
+	c.awaitReason(event.CodeBackupFailing)
+	s.Every = "2h"
+	changed, err := c.client().Set(c.context(), s)
+	if err != nil || len(changed.Warnings) != 1 {
+		t.Errorf("a change of the settings: %+v, %v", changed, err)
+	}
+	if job := c.now(); !strings.Contains(job.Error, "mount its disk") {
+		t.Errorf("a backup without the disk: %+v", job)
+	}
+	c.check(os.Remove(c.dir)) // fails unless the directory is empty
+	mount()
+	c.awaitShipped(revision)
+	c.awaitOK()
+	if _, err := c.restore(series, revision); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestRequestedBackupLeavesNoGapBeforeIt(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	s := c.settings()

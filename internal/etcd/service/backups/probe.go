@@ -40,8 +40,8 @@ func (p probe) ok() bool { return p.err == nil }
 // probeTimeout is shorter than the timeout of the request that sets backups.
 const probeTimeout = 5 * time.Second
 
-// probeAll asks members to write to a target. The results are in the order of members.
-func (s *backups) probeAll(ctx context.Context, req probeRequest, members []cluster.MemberStatus) []probe {
+// probeAll asks members to write to the target and series of r. The results are in the order of members.
+func (s *backups) probeAll(ctx context.Context, r *record, members []cluster.MemberStatus) []probe {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, s.RequestTimeout*3/4))
 	defer cancel()
 	probes := make([]probe, len(members))
@@ -50,6 +50,7 @@ func (s *backups) probeAll(ctx context.Context, req probeRequest, members []clus
 	setMarked := sync.OnceFunc(func() { close(marked) })
 	for i, m := range members {
 		p, done := &probes[i], make(chan struct{})
+		req := probeRequest{Target: r.Settings.Config, Series: r.Series, Create: r.mayCreate(m.ID)}
 		group.Go(func() {
 			defer close(done)
 			p.member = m.Member
@@ -75,7 +76,7 @@ func (s *backups) probeTarget(ctx context.Context, req *probeRequest) (resp prob
 	if err := s.CheckData(); err != nil {
 		return resp, err
 	}
-	t, err := target.Open(ctx, req.Target, target.Options{Create: req.Create, DataDir: s.DataDir})
+	t, err := target.Open(ctx, req.Target, target.Options{Create: req.Create, Folder: req.Series, DataDir: s.DataDir})
 	if err != nil {
 		return resp, err
 	}
@@ -105,8 +106,7 @@ func (u *uploader) learnMarkers(ctx context.Context) error {
 	if len(unknown) == 0 {
 		return nil
 	}
-	req := probeRequest{Target: u.policy.Config, Series: u.series, Create: st.mayCreate(unknown[0].ID)}
-	probes := u.probeAll(ctx, req, unknown)
+	probes := u.probeAll(ctx, st.record, unknown)
 	return u.update(ctx, func(e *edit) {
 		for _, p := range probes {
 			if p.ok() {
@@ -132,8 +132,9 @@ func isShared(markers map[cluster.NodeID]string) bool {
 const notShared = "the members don't share the target: each backup is only on the member that took it, " +
 	"and is lost with that member's disk"
 
-// mayCreate reports whether a member may create the target's directory. It may not if it has used the directory
-// before, or if other members share the directory. A missing directory then means that a disk is not mounted.
+// mayCreate reports whether a member may create the target's directory and the folder of the series. It may not if
+// it has used the folder before, or if other members share the folder. A missing folder then means that a disk is
+// not mounted.
 func (r *record) mayCreate(id cluster.NodeID) bool {
 	return r.Markers[id] == "" && (len(r.Markers) < 2 || !isShared(r.Markers))
 }

@@ -22,8 +22,8 @@ func (u *uploader) open(ctx context.Context) (err error) {
 	if st.Epoch != u.epoch {
 		return errReplaced
 	}
-	u.target, err = target.Open(ctx, u.policy.Config, target.Options{Create: st.mayCreate(u.self.ID), DataDir: u.DataDir})
-	if err != nil {
+	opt := target.Options{Create: st.mayCreate(u.self.ID), Folder: u.series, DataDir: u.DataDir}
+	if u.target, err = target.Open(ctx, u.policy.Config, opt); err != nil {
 		return err
 	}
 	if _, err = u.list(ctx); err != nil {
