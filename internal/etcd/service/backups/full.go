@@ -66,12 +66,7 @@ type memberHash struct {
 
 // askForHash starts a survey. It must start before the upload, because a compaction changes the hash.
 func (u *uploader) askForHash(ctx context.Context, at kv.KeysHash) *hashSurvey {
-	members := u.Node.Status()
-	others := reachableOthers(members)
-	// The leader is asked last.
-	if i := slices.IndexFunc(others, func(m cluster.MemberStatus) bool { return m.ID == members.Leader }); i >= 0 {
-		others[i], others[len(others)-1] = others[len(others)-1], others[i]
-	}
+	others := reachableOthers(u.Node.Status())
 	ctx, cancel := context.WithCancel(ctx)
 	var asking sync.WaitGroup
 	h := &hashSurvey{revision: at.Revision, responses: make(chan memberHash), stop: func() { cancel(); asking.Wait() }}
@@ -92,10 +87,15 @@ func (u *uploader) askForHash(ctx context.Context, at kv.KeysHash) *hashSurvey {
 }
 
 // reachableOthers returns the other members, except those to which this member has failed to connect.
+// The leader comes last, because it should be spared the work.
 func reachableOthers(members *cluster.Status) []cluster.MemberStatus {
-	return slices.DeleteFunc(slices.Clone(members.Members), func(m cluster.MemberStatus) bool {
+	others := slices.DeleteFunc(slices.Clone(members.Members), func(m cluster.MemberStatus) bool {
 		return m.ID == members.Self.ID || !m.Connected && m.ID != members.Leader && m.Err != ""
 	})
+	if i := slices.IndexFunc(others, func(m cluster.MemberStatus) bool { return m.ID == members.Leader }); i >= 0 {
+		others[i], others[len(others)-1] = others[len(others)-1], others[i]
+	}
+	return others
 }
 
 // confirm returns the name of a member that has the given hash, or "" if none responds within the timeout.

@@ -36,7 +36,8 @@ func (s *backups) limitPending(ctx context.Context) {
 			return nil
 		})
 		if err == nil && st.policy.maxLoss > 0 {
-			s.Log.Error("changes were dropped before they were backed up; the next full backup ends the gap", "why", why)
+			s.Log.Error("pending changes were dropped; unless an upload in flight ships them, "+
+				"the backups have a gap until the next full backup", "why", why)
 		}
 	}
 }

@@ -158,6 +158,9 @@ func newSeriesName(st *cluster.Status) string {
 	return archive.SeriesName(st.Cluster, st.ClusterID.String())
 }
 
+// pending reports whether a request has not ended yet.
+func (j *Job) pending() bool { return j.Requested > j.Done }
+
 // end records the result of the requests up to number n, unless they have ended already.
 func (j *Job) end(n uint64, result string, err error) {
 	if n <= j.Done {

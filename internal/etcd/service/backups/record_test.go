@@ -68,6 +68,37 @@ func TestUploaderIsNotReplacedForTheFailureOfItsPredecessor(t *testing.T) {
 	}
 }
 
+func TestJobFailsOnlyAfterASecondMemberHasFailed(t *testing.T) {
+	s := serviceInMemory(t)
+	if err := newUploader(s, s.current()).update(t.Context(), func(e *edit) { e.NowJob.Requested++ }); err != nil {
+		t.Fatal(err)
+	}
+	for _, wantDone := range []uint64{0, 1} {
+		_ = newUploader(s, s.current()).attempt(t.Context(), taskFull, &backoff{}, func(context.Context) error { return errNoSpace })
+		if st := s.current(); st.Uploader != 3 || st.NowJob.Done != wantDone {
+			t.Fatalf("member %v uploads, with the job %+v; want member 3, and %d done", st.Uploader, st.NowJob, wantDone)
+		}
+	}
+}
+
+func TestRunningBackupFulfillsARequestOnlyIfNothingHasChanged(t *testing.T) {
+	taken := journal.Position{Seq: 2}
+	for name, tt := range map[string]struct {
+		end           journal.Position
+		fullDue, done bool
+	}{
+		"no change": {taken, false, true},
+		"a write":   {taken.Next(1, 1), false, false},
+		"new keys":  {taken, true, false},
+	} {
+		e := edit{record: &record{NowJob: Job{Requested: 1}}, journal: &journal.State{End: tt.end}}
+		e.FullDue = tt.fullDue
+		if e.setVerified(full{Position: taken}); e.NowJob.pending() == tt.done {
+			t.Errorf("%s: job %+v", name, e.NowJob)
+		}
+	}
+}
+
 // A member that restarts may apply the report of its last failure only while it opens the target.
 func TestSuccessEndsAFailureThatWasAppliedMeanwhile(t *testing.T) {
 	s := serviceInMemory(t)

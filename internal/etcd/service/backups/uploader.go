@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,7 +102,7 @@ func (u *uploader) maintain(ctx context.Context) {
 				_, err := u.scrub(ctx, false)
 				return err
 			})
-		case st.VerifyJob.Requested > st.VerifyJob.Done && st.endsGap(st.Verified) && !st.FullDue:
+		case st.VerifyJob.pending() && st.endsGap(st.Verified) && !st.FullDue:
 			u.verifyOnRequest(ctx, st)
 		case !st.nextFull(u.policy.every, now).After(now) && fullRetry.over():
 			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
@@ -137,17 +138,37 @@ func (u *uploader) attempt(ctx context.Context, t task, retry *backoff, do func(
 	if !failedBefore {
 		u.Log.Warn("a backup task has failed and will be retried", "task", string(t), "err", err)
 	}
+	u.recordFailure(ctx, t, before, err)
+	return err
+}
+
+// recordFailure stores the error of a task in the record. before is the state when the task began. If jobs were
+// waiting for the task, another member takes over and runs them. The jobs fail if no other member can write to the
+// target, or if the previous uploader has failed in the same task.
+func (u *uploader) recordFailure(ctx context.Context, t task, before *state, err error) {
+	blocksJobs := (t == taskOpen || t == taskFull || t == taskVerify) && (before.NowJob.pending() || before.VerifyJob.pending())
+	predecessorFailed := before.hasFailed(t) && before.Failures[t].Epoch != u.epoch
+	var successor cluster.NodeID
+	if blocksJobs && !predecessorFailed && !errors.Is(err, archive.ErrDamaged) {
+		probes := u.probeAll(ctx, before.record, reachableOthers(u.Node.Status()))
+		if i := slices.IndexFunc(probes, probe.ok); i >= 0 {
+			successor = probes[i].member.ID
+		}
+	}
 	_ = u.update(ctx, func(e *edit) { // without a quorum, the backups become overdue instead
 		if e.Failures == nil {
 			e.Failures = map[task]failure{}
 		}
 		e.Failures[t] = failure{Member: u.self.Name, Epoch: u.epoch, Error: errorText(err)}
-		if t == taskOpen || t == taskFull || t == taskVerify {
+		switch {
+		case successor != 0: // the leader would replace this member too, but perhaps only after a long pause
+			e.Uploader = successor
+			e.Epoch++
+		case blocksJobs:
 			e.NowJob.end(before.NowJob.Requested, "", err)
 			e.VerifyJob.end(before.VerifyJob.Requested, "", fmt.Errorf("%s can't %s: %w", u.self.Name, t, err))
 		}
 	})
-	return err
 }
 
 // update changes the record, unless this uploader has been replaced.

@@ -46,10 +46,18 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 		_ = u.awaitShipped(shipping, f.Position) // the shipper reports its own failures
 	}
 	u.Log.Info("took and verified a full backup", "file", f.Name, "revision", f.Revision, "bytes", f.Bytes, "took", f.Took)
-	return u.update(ctx, func(e *edit) {
-		e.Uploaded, e.Verified = nil, &f
-		e.NowJob.end(f.Job, fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked), nil)
-	})
+	return u.update(ctx, func(e *edit) { e.setVerified(f) })
+}
+
+// setVerified records that the full backup f is verified, and ends the requests that f fulfills.
+func (e *edit) setVerified(f full) {
+	// The journal has every write that was acknowledged before a request in the record. If it still ends where f
+	// was taken, another backup would have the same content.
+	if e.journal.End == f.Position && !e.FullDue {
+		f.Job = e.NowJob.Requested
+	}
+	e.Uploaded, e.Verified = nil, &f
+	e.NowJob.end(f.Job, fmt.Sprintf("%s has backed up revision %d: %s", f.Member, f.Revision, f.Checked), nil)
 }
 
 // verifyFull restores a full backup if this member can, and otherwise verifies only its checksum. It returns a
