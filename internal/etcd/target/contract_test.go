@@ -38,7 +38,7 @@ func open(t *testing.T, c Config) Target {
 	check(t, err)
 	t.Cleanup(target.Close)
 	if b, ok := target.(*bucket); ok {
-		b.firstDelay = time.Millisecond
+		b.firstDelay, b.abortTimeout = time.Millisecond, time.Minute
 	}
 	return target
 }

@@ -292,6 +292,7 @@ func TestHangingDiskBlocksFewGoroutinesAndNoCaller(t *testing.T) {
 				t.Errorf("%s hangs: %d goroutines are blocked", hanging, n)
 			}
 			close(release)
+			synctest.Wait() // the abandoned calls must not rename files while the directory is removed
 			check(t, call(t.Context(), d))
 		})
 	}

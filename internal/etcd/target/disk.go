@@ -132,16 +132,20 @@ func (d disk) read(ctx context.Context, label string, open func() (io.ReadCloser
 		return nil, err
 	}
 	dog.pause()
-	return &diskReader{label, pr, dog}, nil
+	return &diskReader{ctx, label, pr, dog}, nil
 }
 
 type diskReader struct {
+	ctx   context.Context
 	label string // starts each error
 	pipe  *io.PipeReader
 	dog   *watchdog
 }
 
 func (r *diskReader) Read(p []byte) (int, error) {
+	if err := context.Cause(r.ctx); err != nil { // the pipe breaks only a little later
+		return 0, fmt.Errorf("%s: %w", r.label, err)
+	}
 	r.dog.restart()
 	defer r.dog.pause()
 	n, err := r.pipe.Read(p)

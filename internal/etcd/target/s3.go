@@ -27,16 +27,18 @@ type bucket struct {
 	transport   *http.Transport
 	keys        *keySource
 
-	timeout    time.Duration // for a request that makes no progress
-	firstDelay time.Duration // before the first retry
+	timeout      time.Duration // for a request that makes no progress
+	firstDelay   time.Duration // before the first retry
+	abortTimeout time.Duration // for removing the parts of a failed Put; Clean removes any that remain
 }
 
 func openBucket(ctx context.Context, c Config) (Target, error) {
 	b := &bucket{
-		pathStyle:   c.PathStyle,
-		fixedRegion: c.Region != "",
-		timeout:     20 * time.Second,
-		firstDelay:  100 * time.Millisecond,
+		pathStyle:    c.PathStyle,
+		fixedRegion:  c.Region != "",
+		timeout:      20 * time.Second,
+		firstDelay:   100 * time.Millisecond,
+		abortTimeout: 2 * time.Second,
 	}
 	var err error
 	if b.name, b.prefix, err = c.bucketAndPrefix(); err != nil {

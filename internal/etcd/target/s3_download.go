@@ -69,6 +69,9 @@ func (d *download) request() error {
 
 func (d *download) Read(p []byte) (n int, err error) {
 	for d.err == nil && n == 0 && len(p) > 0 {
+		if d.ctx.Err() != nil { // the transport closes the connection only a little later
+			return 0, d.bucket.wrap("read", d.name, context.Cause(d.ctx))
+		}
 		d.attempt.dog.restart()
 		n, err = d.body.Read(p)
 		d.attempt.dog.pause()

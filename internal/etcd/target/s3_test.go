@@ -252,13 +252,19 @@ func TestDownloadResumes(t *testing.T) {
 	cutAfter(10000, func(*http.Request) {})
 	wantContent(t, b, "f", 5, data[5:])
 
-	b.timeout = 500 * time.Millisecond
+	// Only the response that stalls gets a short timeout.
 	cutAfter(60000, func(r *http.Request) { <-r.Context().Done() })
-	wantContent(t, b, "f", 0, data)
-	b.timeout = time.Minute
+	stalling, err := b.Open(t.Context(), "f", 0)
+	check(t, err)
+	defer stalling.Close()
+	stalling.(*download).attempt.dog.timeout = 20 * time.Millisecond
+	f.Intercept(nil)
+	if got, err := io.ReadAll(stalling); err != nil || !bytes.Equal(got, data) {
+		t.Fatalf("after a stall: got %d bytes, %v", len(got), err)
+	}
 
 	cutAfter(0, func(*http.Request) {})
-	_, err := read(t, b, "f", 0)
+	_, err = read(t, b, "f", 0)
 	if wantError(t, err, "keeps breaking off"); errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("%v looks like a file that is too short", err)
 	}

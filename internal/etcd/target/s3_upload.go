@@ -9,7 +9,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"golang.org/x/sync/errgroup"
@@ -25,8 +24,6 @@ const (
 	equalParts = 5000
 	// uploadMemory is the size of all buffers of an upload, unless two parts are larger.
 	uploadMemory = 32 << 20
-	// abortTimeout is how long a failed Put tries to remove its parts. Clean removes those that stay.
-	abortTimeout = 2 * time.Second
 )
 
 // partSize returns the size of the part with a number from 1 to maxParts. Without a hint, the parts
@@ -107,7 +104,7 @@ func (b *bucket) putMultipart(ctx context.Context, key string, first []byte, r i
 		})
 	}
 	if err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)
 		defer cancel()
 		_ = b.abort(ctx, key, id)
 	}

@@ -200,6 +200,7 @@ func TestDamageIsNoticed(t *testing.T) {
 func TestFileThatIsPutBackEndsTheReport(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	path := filepath.Join(c.dir, c.set(c.settings()).LastFull.Name)
+	c.verify() // retention has finished, and no longer reads the file
 	c.check(os.Rename(path, path+".bak"))
 	if job := c.verify(); !strings.Contains(job.Error, "is missing") {
 		t.Errorf("verify: %+v", job)

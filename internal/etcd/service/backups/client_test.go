@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/admin"
@@ -29,18 +30,20 @@ func TestReadIsRepeatedUnlessItIsRefused(t *testing.T) {
 	for code, repeated := range map[string]bool{
 		admin.CodeUnknownOutcome: true, admin.CodeFailed: true, admin.CodeRefused: false, admin.CodePermissionDenied: false,
 	} {
-		requests := 0
-		do := func(*http.Request) (*http.Response, error) {
-			requests++
-			w := httptest.NewRecorder()
-			w.WriteHeader(http.StatusBadGateway)
-			w.Body.WriteString(`{"code": "` + code + `", "outcome": "unknown"}`)
-			return w.Result(), nil
-		}
-		_, err := backups.Client{Admin: &admin.Client{Addr: "127.0.0.1:1", Do: do}}.List(t.Context(), 500*time.Millisecond)
-		e, ok := errors.AsType[*admin.Error](err)
-		if !ok || (requests > 1) != repeated || repeated && e.Outcome != admin.DidNotHappen {
-			t.Errorf("%s: %d requests, %#v", code, requests, e)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			requests := 0
+			do := func(*http.Request) (*http.Response, error) {
+				requests++
+				w := httptest.NewRecorder()
+				w.WriteHeader(http.StatusBadGateway)
+				w.Body.WriteString(`{"code": "` + code + `", "outcome": "unknown"}`)
+				return w.Result(), nil
+			}
+			_, err := backups.Client{Admin: &admin.Client{Addr: "127.0.0.1:1", Do: do}}.List(t.Context(), 500*time.Millisecond)
+			e, ok := errors.AsType[*admin.Error](err)
+			if !ok || (requests > 1) != repeated || repeated && e.Outcome != admin.DidNotHappen {
+				t.Errorf("%s: %d requests, %#v", code, requests, e)
+			}
+		})
 	}
 }

@@ -129,6 +129,7 @@ func TestRequestedBackupLeavesNoGapBeforeIt(t *testing.T) {
 func TestVerifyReportsAnUnreadableTargetRatherThanEarlierDamage(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	_, series := c.series(c.dir, c.set(c.settings()).Series)
+	c.verify() // retention has finished, and no longer reads the file
 	c.check(os.Truncate(filepath.Join(c.dir, series.Fulls[0].Name), 10))
 	if job := c.verify(); !strings.Contains(job.Error, "too short") {
 		t.Fatalf("verify with a damaged file: %+v", job)
