@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/auth"
 )
 
-// Journal returns what the backups of muster's server read from the store. Other programs can't
-// use the result, which is of an internal type; they use [Store.Export].
+// Journal returns the interface through which muster's server backs up the store. Its type is internal,
+// so other programs use [Store.Export] instead.
 func (s *Store) Journal() journal.Store { return storeJournal{s} }
 
 // storeJournal keeps the methods of [journal.Store] out of the API of [Store].
@@ -54,7 +54,7 @@ func splitStamp(command []byte) (stamp int64, inner []byte) {
 // journalEntry collects the journal entry of the current command.
 type journalEntry struct {
 	journal.Entry
-	compaction bool // Entry.Compacted does not show a compaction at revision 0
+	compaction bool // the command is a compaction; Entry.Compacted can't show one at revision 0
 }
 
 // beginEntry starts the journal entry of a command.
@@ -87,7 +87,7 @@ func (a *applier) journalRevoked(id int64) {
 	}
 }
 
-// journalAuth notes that the current command has written the given records, which resulted in next.
+// journalAuth notes that the current command has changed users, roles or authentication. next is the new state.
 func (a *applier) journalAuth(next *Auth, changed []auth.Record) {
 	if !a.journal.On || len(changed) == 0 {
 		return
@@ -111,7 +111,8 @@ func (a *applier) journalAuth(next *Auth, changed []auth.Record) {
 	a.entry.Auth = c
 }
 
-// cacheUnshipped updates the cache of changes at the end of an Apply call, before its state is published.
+// cacheUnshipped updates the cache of the changes that are not backed up yet. It runs at the end of an Apply
+// call, before the new state is published.
 func (a *applier) cacheUnshipped() {
 	cache, before := &a.database.Unshipped, &a.database.State.Load().Journal
 	if !a.journal.On {

@@ -24,7 +24,8 @@ func (j storeJournal) View(ctx context.Context, read func(context.Context, journ
 }
 
 // ViewForScan implements [journal.Store]. Pebble has no iterators that bypass the cache, so the view reads a
-// checkpoint of the database. If the disk has no room for the flush that this needs, it reads the database itself.
+// checkpoint of the database. A checkpoint needs a flush; if the disk has no room for that, the view reads the live
+// database.
 func (j storeJournal) ViewForScan(ctx context.Context, read func(context.Context, journal.View) error) error {
 	s, opened := j.s, false
 	dir := s.engine.Path(fmt.Sprint(engine.TempPrefix, s.backups.Add(1)))

@@ -7,10 +7,10 @@ import (
 	"github.com/musterhq/muster/internal/etcd/target"
 )
 
-// Backup configures the cluster's backups; see docs/backup.md. The settings belong to the cluster. A
-// member that starts makes its own settings those of the cluster, unless they were the last that a member
-// has applied. So `muster backup set` overrides them until they change. The zero value changes nothing, and
-// does not switch backups off.
+// Backup configures the cluster's backups; see docs/backup.md. The settings belong to the cluster.
+// A member applies its Backup to the cluster when it starts, unless the last Backup that any member applied
+// was the same. `muster backup set` therefore stays in effect until the configuration changes. The zero
+// value changes nothing, and does not switch backups off.
 type Backup struct {
 	// To is the target: the absolute path of a directory, or s3://bucket/prefix. Credentials for S3 come
 	// from the environment of each member.
@@ -32,11 +32,11 @@ type Backup struct {
 	// MaxLoss is the time within which a change reaches the target. If it is negative, only full backups
 	// are taken. Default: 10 s.
 	MaxLoss time.Duration
-	// MaxPendingBytes bounds the changes that are kept for an unavailable target after they were
-	// compacted. Default: 1 GiB.
+	// MaxPendingBytes limits the size of the compacted changes that the members keep while the target is
+	// unavailable. Above it, the changes are dropped and the backups have a gap. Default: 1 GiB.
 	MaxPendingBytes int64
-	// EncryptTo lists public keys of age (age-encryption.org), each of whose private keys can restore the
-	// backups. Default: no encryption.
+	// EncryptTo lists public keys of age (age-encryption.org). Any one of the matching private keys can
+	// restore the backups. Default: no encryption.
 	EncryptTo []string
 }
 

@@ -2,7 +2,7 @@
 //
 // While backups are on, every member's store keeps a journal: one [Entry] for each command that
 // changed keys, leases, users, roles or the compacted revision. An entry holds no keys or values.
-// These are read from the store's history, which is not purged beyond the start of the journal.
+// Backups read those from the store's history, so the store keeps all history after the journal's start.
 // The journal is replicated state, so any member can continue where another has stopped.
 package journal
 
@@ -16,8 +16,8 @@ import (
 // Position identifies the state of a store after an entry.
 type Position struct {
 	Seq uint64 `json:"seq"` // rises by one with each entry
-	// Sum is a checksum of the stamps and revisions of all entries so far. It tells apart two copies
-	// of a cluster that have applied different commands since they were copied.
+	// Sum is a checksum of the timestamps and revisions of all entries so far. If a cluster was copied and
+	// the copies have applied different commands since, their sums differ.
 	Sum uint64 `json:"sum,string"`
 }
 
@@ -67,12 +67,12 @@ type State struct {
 type Command struct {
 	Version uint64 `json:"version"` // must equal State.Version, or the command is refused with ErrStale
 	Record  []byte `json:"record"`
-	// On is the new State.On. When the journal is switched on or off, it becomes empty at the position
-	// End.Next(Seed, revision), so that no entry leads from the old end to the new start. A step of a
+	// On is the new State.On. Switching the journal on or off empties it, and moves it to the position
+	// End.Next(Seed, revision). No entry has that position, so a restore sees a gap there. A step of a
 	// migration that changes data empties the journal in the same way.
 	On   bool  `json:"on"`
 	Seed int64 `json:"seed,omitempty"`
-	// Trim removes the entries up to this Seq. Values outside of the journal are limited to it.
+	// Trim removes the entries up to this Seq. A value beyond State.End removes all entries.
 	Trim uint64 `json:"trim,omitempty"`
 }
 
@@ -106,14 +106,15 @@ type View interface {
 	// It returns their hash, which equals that of kv.Store.HashKV. progress may be nil.
 	Versions(ctx context.Context, visit func(etcdsnap.Change) error, progress func(percent int)) (hash uint32, err error)
 	// Entries visits the entries with after < Seq <= through, which must be in the journal. If change is
-	// not nil, it is called after each entry with the entry's changes of keys, in order. The store then
-	// keeps up to 48 MiB of further changes in memory for the next call, until they are trimmed.
+	// not nil, it is called after each entry with the entry's changes of keys, in order. After such a
+	// call, the store caches up to 48 MiB of new changes until they are trimmed, so the next call need not
+	// read them from disk.
 	Entries(ctx context.Context, after, through uint64, entry func(*Entry) error, change func(etcdsnap.Change) error) error
 }
 
 // Loader builds a store from a backup; see kv.Load. Its methods keep no references to their arguments.
-// They, or kv.Load at the end, return an [etcdsnap.ErrDamaged] for input that no store can have produced.
-// The caller may leave out keys, each with all its versions and changes, but no entries.
+// If no store can have produced the input, a method or kv.Load returns an [etcdsnap.ErrDamaged].
+// The caller may skip a key by leaving out all its versions and changes. It must pass every entry.
 type Loader interface {
 	// Begin comes first. It sets the state that View.State has returned.
 	Begin(etcdsnap.State) error

@@ -22,7 +22,7 @@ type Config struct {
 }
 
 var (
-	// schemePattern also matches a scheme without its colon. One letter is a drive of Windows.
+	// schemePattern also matches the typos s3// and s3;//. It does not match one letter, which is a Windows drive.
 	schemePattern = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]+):|^([sS]3);?//`)
 	bucketPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
 	regionPattern = regexp.MustCompile(`^[A-Za-z0-9._-]*$`)

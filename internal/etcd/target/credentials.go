@@ -88,7 +88,7 @@ func (s *keySource) static(ctx context.Context) (k keys, ok bool, err error) {
 		"or AWS_SHARED_CREDENTIALS_FILE, or AWS_EC2_METADATA_DISABLED=false for the role of an EC2 instance (%s)", err.Error())
 }
 
-// check returns an error if k can't be valid. The arguments are the names of the two keys at their origin.
+// check returns an error if k can't be valid. The arguments name the two variables or fields, for the error.
 func (k keys) check(idName, secretName string) error {
 	invalid := func(r rune) bool { return r <= ' ' || r > '~' }
 	switch {

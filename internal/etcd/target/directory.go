@@ -177,7 +177,7 @@ func (d *directory) checkReserve() error {
 	u, err := d.fs.Usage(d.dataDir)
 	reserve := min(u.Total/10, 2<<30)
 	if err != nil || u.Total == 0 || u.Free >= reserve+syncBytes {
-		return nil // the free space is unknown
+		return nil // there is room, or the free space is unknown
 	}
 	return fmt.Errorf("%w: the directory is on the disk of the data directory, where %d MiB are free "+
 		"and backups leave %d MiB for the member", syscall.ENOSPC, u.Free>>20, reserve>>20)
@@ -253,7 +253,7 @@ func (d *directory) walk(ctx context.Context, folder string, visit func(name str
 			prefix := pending[0]
 			entries, err := d.readFolder(prefix, progress)
 			if start == "" && prefix != "" && errors.Is(err, fs.ErrPermission) {
-				// The root may have folders of other users.
+				// The root may contain folders of other users, which are skipped.
 				if prefix != "lost+found/" {
 					denied = err
 				}
@@ -272,9 +272,9 @@ func (d *directory) walk(ctx context.Context, folder string, visit func(name str
 			}
 		}
 		if !found && denied != nil {
-			return denied // the backups are probably in that folder, and "none" would mislead
+			return denied // the backups are probably in the unreadable folder, so an empty list would mislead
 		}
-		return d.checkRoot() // last, because files also seem to be missing if the root has vanished meanwhile
+		return d.checkRoot() // checked last: if the root has vanished during the walk, the result is incomplete
 	}))
 }
 

@@ -14,14 +14,15 @@ import (
 const (
 	// diskTimeout is how long a disk may take for one step, such as a write or an fsync.
 	diskTimeout = time.Minute
-	// maxAbandoned is the number of abandoned calls at which new calls wait. Each occupies a thread.
+	// maxAbandoned limits the calls that still hang after their caller has given up, because each occupies
+	// a thread. At the limit, new calls wait.
 	maxAbandoned = 8
 	// copyBytes is the size of one read or write.
 	copyBytes = 256 << 10
 )
 
-// abandonedCalls maps the path of a directory to an *atomic.Int32. It is global because a caller may
-// open the target again after each failure.
+// abandonedCalls maps the path of a directory to its count of abandoned calls, an *atomic.Int32. It is global
+// because a caller may open the target again after each failure.
 var abandonedCalls sync.Map
 
 // A disk runs file operations in goroutines, because a system call can't be interrupted and may hang

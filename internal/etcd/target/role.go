@@ -20,7 +20,7 @@ const (
 	roleRetry = 10 * time.Second
 )
 
-// A role provides temporary credentials from a server, and renews them when half of their time is over.
+// A role provides temporary credentials from a server, and renews them after half of their lifetime.
 type role struct {
 	origin      string
 	webIdentity bool

@@ -162,7 +162,7 @@ func (b *bucket) Clean(ctx context.Context, folder string, age time.Duration) er
 }
 
 // isOlder reports whether an upload is known to have begun at least age ago. SeaweedFS does not list
-// that time, so the time of the first part stands in for it.
+// that time, so the time of the first part is used instead.
 func (b *bucket) isOlder(ctx context.Context, u minio.ObjectMultipartInfo, age time.Duration) (bool, error) {
 	if age <= 0 {
 		return true, nil

@@ -90,7 +90,7 @@ func (d *download) Read(p []byte) (n int, err error) {
 	return 0, d.err
 }
 
-// resume replaces the response that failed with the error broken.
+// resume requests the rest of the object, after reading the response has failed with the error broken.
 func (d *download) resume(broken error) error {
 	d.closeResponse()
 	if d.ctx.Err() != nil {

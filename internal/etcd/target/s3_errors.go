@@ -60,7 +60,7 @@ func maxTries(err error) int {
 	return broken
 }
 
-// otherRegion returns the region of the bucket if err says that it is not the one that was used.
+// otherRegion returns the bucket's region if err says that the request used the wrong one, and otherwise "".
 func otherRegion(err error, used string) string {
 	r := response(err)
 	redirected := r.StatusCode/100 == 3

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// dialTimeout leaves time to ask a second name server, which happens after five seconds.
+	// dialTimeout leaves the resolver time to ask a second name server, which it does after five seconds.
 	dialTimeout = 6 * time.Second
 	// maxRetryWait limits the sum of the delays between the attempts of one request.
 	maxRetryWait = 10 * time.Second
@@ -58,8 +58,8 @@ func newTransport(ctx context.Context, caFile string) (*http.Transport, error) {
 	}, nil
 }
 
-// An attempt is one try of one request. It has a client of its own, which is cheap: so the credentials
-// and the region can change between attempts, and ctx also ends the client's calls that take no context.
+// An attempt is one try of one request. Each attempt has its own client, which is cheap to create. That lets
+// the credentials and the region change between attempts, and lets ctx end the client's calls that take no context.
 type attempt struct {
 	ctx       context.Context
 	client    *minio.Core
@@ -70,7 +70,7 @@ type attempt struct {
 	retryAfter time.Duration // from the header of the response
 }
 
-// send calls request, and repeats it for a few seconds while it fails for a reason that may pass.
+// send calls request, and repeats it for a few seconds while it fails for a reason that may be temporary.
 func (b *bucket) send(ctx context.Context, request func(*attempt) error) error {
 	return b.sendWithTimeout(ctx, b.timeout, request)
 }
@@ -178,9 +178,9 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 	return &checked, nil
 }
 
-// checkDocument returns the status that a response stands for, or an error if it is not from S3. The
-// client would take any document with the status 200 for an empty listing, and the 404 of a proxy
-// for a missing file.
+// checkDocument returns the status that a response stands for, or an error if the response is not from S3.
+// Without this check, the client would mistake any document with the status 200 for an empty listing, and the
+// 404 of a proxy for a missing file.
 func checkDocument(method string, resp *http.Response, body []byte) (status int, err error) {
 	root, success := rootElement(body), resp.StatusCode/100 == 2
 	switch {

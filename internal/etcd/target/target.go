@@ -20,7 +20,7 @@ import (
 type Target interface {
 	// Put stores the content of r. The file appears only when it is whole and durable, and not at all
 	// if r returns an error other than io.EOF. sizeHint is an estimate of the size, or 0 for a small file.
-	// After an error of the target or of ctx, the whole file may still appear. Put reads r only until it
+	// If the target fails or ctx ends, the whole file may still appear. Put reads r only until it
 	// returns, and does not interrupt a Read that blocks.
 	Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error
 	// Open reads a file from an offset on. If the file is missing, the error wraps fs.ErrNotExist.
@@ -30,7 +30,8 @@ type Target interface {
 	List(ctx context.Context, folder string) ([]File, error)
 	// Delete removes a file. A missing file is no error.
 	Delete(ctx context.Context, name string) error
-	// Clean removes what interrupted calls of Put have left below a folder, if it is older than age.
+	// Clean removes the temporary files or parts that interrupted calls of Put have left below a folder, if
+	// they are older than age.
 	Clean(ctx context.Context, folder string, age time.Duration) error
 	// Close releases idle connections.
 	Close()

@@ -198,8 +198,8 @@ type objectEntry struct {
 	LastModified time.Time
 }
 
-// listObjects returns a page of objects. A continuation token is the last key of the previous page,
-// after a letter that says whether that page was one of the empty ones.
+// listObjects returns a page of objects. A continuation token is a letter followed by the last key
+// listed so far. The letter is "e" after an empty page (see Settings.EmptyPages), and otherwise "k".
 func (f *Fake) listObjects(query url.Values) objectPage {
 	token := cmp.Or(query.Get("continuation-token"), "k")
 	after := token[1:]

@@ -15,8 +15,8 @@ import (
 // Changes reads the changes of keys in the order of their revisions, in bounded memory.
 //
 // Revisions that are not cached are read from disk. The event log has their order, but the versions are
-// stored by key. So Changes takes a window of events from the log, and reads their versions sorted by
-// key, which visits each block once.
+// stored by key. So Changes takes a batch of events from the log, the window, and reads their versions
+// in the order of the keys. Each of Pebble's blocks is then loaded once per window.
 type Changes struct {
 	Limits WindowLimits
 

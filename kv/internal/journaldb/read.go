@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// The state changes with each entry, and the record of the backup service only with a
-// [journal.Command]. So they have separate keys. Neither exists before the first such command.
+// The journal's state and the record of the backup service have separate keys, because the state changes with
+// each entry, but the record only with a [journal.Command]. Neither key exists before the first such command.
 var (
 	stateKey         = mvcc.MetaKey("journal")
 	serviceRecordKey = mvcc.MetaKey("journal-record")

@@ -32,7 +32,7 @@ func NewWriter(db pebble.Reader) (Writer, error) {
 	return Writer{Journal: j, db: db, stored: j}, err
 }
 
-// Add appends an entry, and ignores its position. The journal must be on.
+// Add appends an entry at the next position; e.Position is ignored. The journal must be on.
 func (w *Writer) Add(e *journal.Entry) (err error) {
 	if len(w.record) == 0 {
 		w.record, w.recordFrom = appendMark(append(w.record, format), w.End), w.End.Seq
@@ -45,8 +45,8 @@ func (w *Writer) Add(e *journal.Entry) (err error) {
 	return nil
 }
 
-// Apply executes a command at the given revision of the store. It keeps c.Record. After
-// [journal.ErrStale] nothing has changed.
+// Apply executes a command at the given revision of the store. It keeps a reference to c.Record.
+// If it returns [journal.ErrStale], nothing has changed.
 func (w *Writer) Apply(c *journal.Command, revision int64) error {
 	if c.Version != w.version {
 		return journal.ErrStale

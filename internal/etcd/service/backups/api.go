@@ -39,7 +39,7 @@ type Status struct {
 	Problems []Problem `json:"problems"`
 	Notes    []string  `json:"notes,omitempty"` // facts that need no action, such as a past gap
 
-	LastFull     *Full          `json:"last_full,omitempty"` // the newest full backup that was verified
+	LastFull     *Full          `json:"last_full,omitempty"` // the newest verified full backup
 	NextFull     time.Time      `json:"next_full,omitzero"`
 	Shipped      *archive.Point `json:"shipped,omitempty"` // the newest state on the target
 	PendingBytes int64          `json:"pending_bytes"`
@@ -72,7 +72,8 @@ type Work struct {
 	Percent int    `json:"percent"`
 }
 
-// Job is work that an operator has requested. It survives a change of the uploading member.
+// Job is work that an operator has requested. It survives a change of the uploading member. Requests are
+// numbered from 1, and one run of the job serves all that are pending.
 type Job struct {
 	Requested uint64 `json:"requested"`        // number of the last request
 	Done      uint64 `json:"done"`             // number of the last request that has ended

@@ -12,7 +12,7 @@ import (
 type assigner struct {
 	*backups
 	uploader cluster.NodeID
-	lastSeen time.Time // when uploader was last active, or the term began
+	lastSeen time.Time // when the uploader was last usable, or when this leader first saw it in the record
 	search   backoff   // delays the next attempt to replace an active uploader
 }
 
@@ -28,8 +28,8 @@ func (s *backups) assign(ctx context.Context, _ uint64) {
 	}
 }
 
-// These bound the pause between two attempts to replace an active uploader. Each replacement interrupts a
-// full backup, and may not help.
+// These bound the pause between two attempts to replace an active uploader. The pause is needed because a
+// replacement may interrupt a full backup, and the next member may fail too.
 const (
 	minSearchPause = 2 * time.Second
 	maxSearchPause = 5 * time.Minute

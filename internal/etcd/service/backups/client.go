@@ -34,16 +34,17 @@ func (c Client) Off(ctx context.Context) (admin.Done, error) {
 	return c.Admin.Post(ctx, "/v1/backup/off", nil)
 }
 
-// Dismiss ends the reports about the files that are now known to be damaged or missing.
+// Dismiss stops reporting the files that are currently known to be damaged or missing.
 func (c Client) Dismiss(ctx context.Context) (admin.Done, error) {
 	return c.Admin.Post(ctx, "/v1/backup/dismiss", nil)
 }
 
-// Now requests a full backup. It has ended, and was verified, when Status.NowJob.Done reaches the result.
+// Now requests a full backup, and returns the number of the request. The backup is verified, or has failed,
+// when Status.NowJob.Done reaches that number.
 func (c Client) Now(ctx context.Context) (uint64, error) { return c.request(ctx, "/v1/backup/now") }
 
 // Verify requests that all files are read back, and that the newest restore point is restored and compared
-// with the cluster. That has ended when Status.VerifyJob.Done reaches the result.
+// with the cluster. It returns the number of the request, which has ended when Status.VerifyJob.Done reaches it.
 func (c Client) Verify(ctx context.Context) (uint64, error) {
 	return c.request(ctx, "/v1/backup/verify")
 }

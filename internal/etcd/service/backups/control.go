@@ -44,8 +44,8 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 		series = newSeriesName(members)
 	}
 	if !members.Features.Has(Feature) {
-		// A required feature can't be undone, so the target is probed first. That probe creates no series,
-		// because Require may fail.
+		// Requiring a feature can't be undone, so the target is probed first. This probe names no series,
+		// so that it leaves no folder behind if Require fails.
 		if err := refuseUnlessOneWrites(s.probeAll(ctx, &record{Settings: p.Settings}, members.Members)); err != nil {
 			return nil, err
 		}
@@ -118,8 +118,8 @@ func (r *record) set(settings Settings, series string, members *cluster.Status) 
 	r.On, r.Settings = true, settings
 }
 
-// applyConfiguration makes the settings of this member's configuration those of the cluster, unless they
-// were applied before. An operator's later `muster backup set` therefore survives a restart.
+// applyConfiguration applies the settings in this member's configuration to the cluster, unless the same settings
+// were the last to be applied in this way. An operator's later `muster backup set` therefore survives a restart.
 func (s *backups) applyConfiguration(ctx context.Context, settings Settings) {
 	var retry backoff
 	for s.Node.Ready(ctx) == nil {
@@ -144,7 +144,7 @@ func (s *backups) tryConfiguration(ctx context.Context, settings Settings) error
 	ctx, cancel := context.WithTimeout(ctx, s.RequestTimeout)
 	defer cancel()
 	p, parseErr := settings.parse()
-	encoded, err := json.Marshal(settings) // without defaults, which a release may change
+	encoded, err := json.Marshal(settings) // without the defaults, so that a release with new defaults has the same checksum
 	if err := cmp.Or(parseErr, err); err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (s *backups) serveOff(ctx context.Context, _ *http.Request) (any, error) {
 	if uploader := s.current().Uploader; uploader != 0 {
 		flushing, cancel := context.WithTimeout(ctx, flushTimeout)
 		defer cancel()
-		_, _ = ask[any](flushing, s, uploader, request{Flush: true}) // a broken target must not keep backups on
+		_, _ = ask[any](flushing, s, uploader, request{Flush: true}) // backups can be switched off even if the target is broken
 	}
 	err := s.updateWhileOn(ctx, func(e *edit) {
 		e.On, e.Configured, e.Uploader, e.Failures = false, false, 0, nil

@@ -13,14 +13,14 @@ import (
 type damage struct {
 	Name string `json:"name,omitempty"` // of the file; empty if it is unknown, or if there are many
 	Tag  string `json:"tag,omitempty"`  // of the damaged file; empty if the file is missing
-	// Wanted describes missing files that have no names. The report ends when they are back.
+	// Wanted describes missing files whose names are unknown. The report is removed when the files are back.
 	Wanted    wanted    `json:"wanted,omitzero"`
 	Text      string    `json:"text"`
 	Found     time.Time `json:"found"`
 	Dismissed bool      `json:"dismissed,omitempty"`
 }
 
-// wanted describes files that a series should have.
+// wanted describes files that a series should have: either by their number, or by the changes that they contain.
 type wanted struct {
 	Files   int       `json:"files,omitempty"` // number of files up to Time, except empty ones
 	Time    time.Time `json:"time,omitzero"`
@@ -33,7 +33,7 @@ func (w wanted) isIn(s *archive.Series) bool {
 	return countFiles(s, w.Time) >= w.Files && lastReached(s, w.After) >= w.Through
 }
 
-// maxDamage is the number of reports in the record above which further ones are merged.
+// maxDamage limits the reports in the record. All further damage is merged into one report.
 const maxDamage = 16
 
 // addDamage adds or replaces a report. Newer restore points may need the damaged file, so a full backup is due.
@@ -68,7 +68,7 @@ func (r *record) openDamage() (open []damage) {
 type inventory struct {
 	Time  time.Time `json:"time"`
 	Files int       `json:"files"` // number of files up to Time, except empty ones
-	Seq   uint64    `json:"seq"`   // no scrub has looked for the changes after this position yet
+	Seq   uint64    `json:"seq"`   // the next scrub checks that the changes after this position are present
 }
 
 // filesByName returns the files of s, except empty ones.
@@ -92,7 +92,7 @@ func countFiles(s *archive.Series, upTo time.Time) (n int) {
 	return n
 }
 
-// lastReached returns the last position to which the files of changes in s lead from seq without a gap.
+// lastReached returns the highest Seq up to which s has all changes after seq.
 func lastReached(s *archive.Series, seq uint64) uint64 {
 	for _, f := range s.Changes {
 		if f.From.Seq <= seq {

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// leftoverAge is the age at which the remains of an interrupted upload are deleted. A replaced uploader has
-// stopped long before that.
+// leftoverAge is the age at which the remains of an interrupted upload are deleted. It is long enough that
+// the previous uploader can't still be writing them.
 const leftoverAge = 10 * time.Minute
 
 // expire deletes the files that the retention policy no longer needs. It is called only after a full backup was
 // verified, so a failed backup never causes a deletion.
 func (u *uploader) expire(ctx context.Context, verified *full) error {
-	series, err := u.scrub(ctx, false) // a damaged file must not be kept in place of an intact one
+	series, err := u.scrub(ctx, false) // so that retention does not keep a damaged file and delete an intact one
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (u *uploader) deleteFile(ctx context.Context, name string) error {
 const maxClockLead = 10 * time.Minute
 
 // checkClocks returns an error if the time of a backup is in the future for all other members that respond.
-// Periods are counted back from that time, so a clock that is far ahead would make all older backups expire.
+// Retention counts back from that time, so a clock that is far ahead would make all older backups expire.
 func (u *uploader) checkClocks(ctx context.Context, taken time.Time) (err error) {
 	for _, m := range u.Node.Status().Members {
 		if m.ID == u.self.ID {

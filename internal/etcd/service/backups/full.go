@@ -14,12 +14,13 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// takeFull uploads a full backup. It fails, and no file appears, if all members that respond have another hash.
+// takeFull uploads a full backup, and compares its hash with those of other members. If all members that respond
+// have a different hash, takeFull fails and leaves no file.
 func (u *uploader) takeFull(ctx context.Context) error {
 	if err := u.readIndex(ctx); err != nil {
 		return err
 	}
-	_ = u.target.Clean(ctx, u.series, leftoverAge) // leftovers may be filling the target; expire reports errors
+	_ = u.target.Clean(ctx, u.series, leftoverAge) // interrupted uploads may fill the target; expire reports errors of Clean
 	if err := u.learnMarkers(ctx); err != nil {
 		return err
 	}

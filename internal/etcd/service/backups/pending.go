@@ -50,7 +50,8 @@ func (s *backups) whyDrop(st *state, j *journal.State) string {
 	if st.policy.maxLoss == 0 {
 		return "changes are not shipped"
 	}
-	// The store keeps uncompacted history anyway, so until a compaction only the entries themselves cost space.
+	// The store keeps uncompacted history anyway. Until a compaction, the journal therefore costs only the space
+	// of its own entries.
 	_, compacted := s.Store.Revision()
 	holdsHistory := compacted > j.StartRevision
 	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {
@@ -73,17 +74,17 @@ func nearQuota(d admin.DiskUsage) bool { return d.Quota > 0 && d.Used > d.Quota/
 func diskIsLow(d admin.DiskUsage) bool { return d.Total > 0 && d.Free < min(d.Total/10, 1<<30) }
 
 var errNoSpace = errors.New("the upload was given up, because the store was running out of space: " +
-	"it can't free compacted history while an upload reads it")
+	"compacted history can't be freed during an upload")
 
-// spaceRunsOut reports whether space is short now, and half of what was left before is used up. A store that is
-// almost full but does not grow can therefore still be backed up.
+// spaceRunsOut reports whether space is short now, and more than half of the space that was free before has been
+// used since. The second condition lets a store be backed up that is almost full but does not grow.
 func spaceRunsOut(before, now admin.DiskUsage) bool {
 	return nearQuota(now) && now.Used-before.Used > max(before.Quota-before.Used, before.Quota/50)/2 ||
 		diskIsLow(now) && now.Free < before.Free/2
 }
 
-// whileSpaceLasts calls read with a context that ends when space runs out, and returns errNoSpace then. A view
-// keeps all its data on the disk, so a slow upload could otherwise fill the quota and stop the clients' writes.
+// whileSpaceLasts calls read with a context that ends when space runs out, and returns errNoSpace then. The store
+// can't free data that an open view sees, so a slow upload could otherwise fill the quota and stop all writes.
 func (s *backups) whileSpaceLasts(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup

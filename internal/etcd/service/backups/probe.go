@@ -60,7 +60,8 @@ func (s *backups) probeAll(ctx context.Context, r *record, members []cluster.Mem
 				p.err = fmt.Errorf("the member or the target %s did not respond in time", req.Target.Location)
 			}
 		})
-		// Until the marker exists, one member is asked at a time. Otherwise each could create and read its own.
+		// Until the marker exists, one member is asked at a time. Otherwise each could write its own marker and read
+		// it back, and a shared target would seem not to be shared.
 		select {
 		case <-marked:
 		case <-done:

@@ -25,10 +25,10 @@ type record struct {
 	Since    time.Time `json:"since"` // when backups to this target began
 	// Configuration is the checksum of the settings that a member has last applied from its configuration.
 	Configuration string `json:"configuration,omitempty"`
-	Configured    bool   `json:"configured,omitempty"` // no operator has overridden them since
+	Configured    bool   `json:"configured,omitempty"` // the settings are still those from that configuration
 
 	Series string `json:"series"`
-	Owner  string `json:"owner"` // the cluster and generation for which Series was chosen
+	Owner  string `json:"owner"` // ID and generation of the cluster that began the series
 
 	Uploader cluster.NodeID `json:"uploader"`
 	Epoch    uint64         `json:"epoch"` // increases with each change of the uploader, settings or series
@@ -48,8 +48,8 @@ type progress struct {
 
 	Shipped *point `json:"shipped,omitempty"` // the end of the last file of changes
 	Gap     *gap   `json:"gap,omitempty"`     // the last gap between two files of changes
-	// ChainStart is the position from which all changes up to Shipped were shipped. Only a full backup at
-	// or after this position can be combined with them.
+	// ChainStart is the position from which the changes up to Shipped have no gap. A restore can apply these
+	// changes only to a full backup that was taken at or after ChainStart.
 	ChainStart uint64 `json:"chain_start,omitempty"`
 
 	Uploaded *full `json:"uploaded,omitempty"` // a full backup that is not verified yet
@@ -103,7 +103,8 @@ var tasks = []task{taskOpen, taskShip, taskFull, taskVerify, taskScrub, taskExpi
 func (r *record) hasFailed(t task) bool { return r.Failures[t] != failure{} }
 
 // uploaderFails reports whether the current uploader has failed to write to the target. Failures of earlier
-// uploaders don't count: they remain until the task succeeds, and a full backup may take long.
+// uploaders don't count. They stay in the record until the task succeeds, so a new uploader would otherwise be
+// replaced before it has finished a long backup.
 func (r *record) uploaderFails() bool {
 	return slices.ContainsFunc([]task{taskOpen, taskShip, taskFull}, func(t task) bool {
 		return r.hasFailed(t) && r.Failures[t].Epoch == r.Epoch
@@ -136,7 +137,7 @@ func (r *record) nextFull(every time.Duration, now time.Time) time.Time {
 	if r.FullDue || !r.endsGap(last) || r.NowJob.Requested > max(r.NowJob.Done, last.Job) {
 		return now
 	}
-	if r.hasFailed(taskFull) || r.hasFailed(taskVerify) && r.Uploaded == nil { // only a success ends a failure
+	if r.hasFailed(taskFull) || r.hasFailed(taskVerify) && r.Uploaded == nil { // the failure is reported until a backup succeeds
 		return now
 	}
 	if last.Time.After(now.Add(every)) { // a clock was wrong

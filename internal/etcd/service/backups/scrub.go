@@ -25,7 +25,8 @@ func (u *uploader) isDamaged(name string) bool {
 	return f != nil && f.damaged || u.current().isDamaged(name)
 }
 
-// scrubInterval returns the time between two listings. It grows with the number of requests that one needs.
+// scrubInterval returns the time between two scrubs. It grows with the number of files, because S3 lists
+// only 1000 files per request.
 func (u *uploader) scrubInterval() time.Duration {
 	return min(u.policy.every, 15*time.Second*time.Duration(1+len(u.files)/1000))
 }
@@ -93,12 +94,13 @@ func (u *uploader) scrub(ctx context.Context, all bool) (*archive.Series, error)
 	return series, nil
 }
 
-// These set how fast unchanged files are read again: all of them within a day, and a small target sooner.
+// These set how fast unchanged files are read again. All files are read within scrubPeriod. The two minimum
+// rates make that sooner on a small target.
 const (
 	scrubPeriod        = 24 * time.Hour
 	scrubBytesPerSec   = 32 << 10
 	scrubBytesPerEvery = 64 << 20 // in each period between two full backups
-	scrubFileCost      = 64 << 10 // minimum cost of a file, because each needs a request
+	scrubFileCost      = 64 << 10 // a smaller file counts as this many bytes, because each file needs a request
 )
 
 // dueFiles returns the listed files that the scrub should read now. It adds the others to u.files.

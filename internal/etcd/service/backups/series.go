@@ -73,7 +73,7 @@ const maxListingLag = 5 * time.Second
 // findForeign returns the name of a file with a state that this cluster never had, or "". Such files exist if the
 // members' disks were copied or rolled back, and the other copy of the cluster has continued the series.
 func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (name string, err error) {
-	if err := u.readIndex(ctx); err != nil { // the journal then ends at or after each of this cluster's files
+	if err := u.readIndex(ctx); err != nil { // so that no file of this cluster is newer than the local journal
 		return "", err
 	}
 	err = u.journal.View(ctx, func(ctx context.Context, v journal.View) error {
@@ -102,7 +102,7 @@ func (u *uploader) findForeign(ctx context.Context, series *archive.Series) (nam
 }
 
 // checkMarker records the marker that this member reads. If the last uploader has read another marker, the two
-// don't share the target. This member then can't see the earlier files, so a full backup is due.
+// members don't share the target. This member then can't see the earlier files, so a full backup is due.
 func (u *uploader) checkMarker(ctx context.Context) error {
 	marker, err := archive.Mark(ctx, u.target, u.series)
 	if err != nil {

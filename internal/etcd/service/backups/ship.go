@@ -12,8 +12,8 @@ import (
 const (
 	// maxFileBytes is the size of the changes at which a file ends, so that a backlog is shipped in steps.
 	maxFileBytes = 64 << 20
-	// earlyBytes is the size of the pending changes at which they are shipped at once. The store still has
-	// them in memory then; see [journal.View].
+	// earlyBytes is the size at which pending changes are shipped without waiting for the interval. At that size
+	// the store still has them in memory; see [journal.View].
 	earlyBytes = 16 << 20
 )
 
@@ -25,8 +25,8 @@ type shipper struct {
 	backlog       bool         // more changes were pending than fit in the last file
 }
 
-// shipContinuously ships the changes twice in each period of the maximum loss. The other half of the
-// period is for the upload, or for a retry.
+// shipContinuously ships the changes at intervals of half the maximum loss. That leaves the other half for the
+// upload, or for a retry.
 func (u *uploader) shipContinuously(ctx context.Context) {
 	s := shipper{uploader: u, quorumTimeout: u.RequestTimeout}
 	var retry backoff
@@ -59,8 +59,8 @@ func (s *backups) flush(ctx context.Context) {
 	}
 }
 
-// ship writes one file of changes, and trims the journal. If nothing has changed, the file is empty. It proves
-// to a restore that there is no gap up to its time.
+// ship writes one file of changes, and trims the journal. If nothing has changed, ship writes an empty file,
+// which tells a restore that no changes are missing up to the time of that file.
 func (s *shipper) ship(ctx context.Context) error {
 	until := time.Now()
 	waiting, cancel := context.WithTimeout(ctx, s.quorumTimeout)
@@ -102,8 +102,8 @@ func (s *shipper) ship(ctx context.Context) error {
 	})
 }
 
-// addShipped records that a file of changes is on the target. The file may overlap the previous one, if the
-// record was updated only after its proposal had timed out, or by flush.
+// addShipped records that a file of changes is on the target. The file may overlap the previous one: flush
+// may have shipped meanwhile, or the update for the previous file may have been applied after its timeout.
 func (r *record) addShipped(file archive.File) {
 	if r.Shipped != nil && file.To.Seq < r.Shipped.Position.Seq {
 		return

@@ -69,7 +69,7 @@ func (s *backups) reasons(st *state, now time.Time) (reasons []event.Reason) {
 	for _, t := range tasks {
 		if f, failed := st.Failures[t]; failed {
 			reasons = append(reasons, diagnose.BackupFailing(f.Member, string(t), f.Error))
-			break // the others mostly have the same cause
+			break // further failures usually have the same cause
 		}
 	}
 	switch {

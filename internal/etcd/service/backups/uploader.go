@@ -82,7 +82,7 @@ func (u *uploader) maintain(ctx context.Context) {
 	var requests uint64   // number of requests for jobs of both kinds
 	for u.poll(ctx) {
 		st, now := u.current(), time.Now()
-		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // an operator's request ends the pauses
+		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // a new request is tried at once, without the backoff
 			requests, fullRetry.until, verifyRetry.until = n, now, now
 		}
 		switch {
@@ -90,7 +90,7 @@ func (u *uploader) maintain(ctx context.Context) {
 		case st.Uploaded != nil && verifyRetry.over():
 			verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *st.Uploaded) }
 			if errors.Is(u.attempt(ctx, taskVerify, &verifyRetry, verify), archive.ErrDamaged) {
-				fullRetry.until = verifyRetry.until // the target may damage every file
+				fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
 			}
 		case st.Verified != nil && st.Verified.Name != expiredFor && st.Uploaded == nil && expireRetry.over():
 			expire := func(ctx context.Context) error { return u.expire(ctx, st.Verified) }

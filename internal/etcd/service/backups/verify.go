@@ -91,7 +91,7 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 	if err != nil {
 		return archive.Verified{}, err
 	}
-	defer func() { _ = os.RemoveAll(scratch) }() // after an error, the member removes it when it next starts
+	defer func() { _ = os.RemoveAll(scratch) }() // if this fails, the member removes scratch when it next starts
 	opt := archive.ReadOptions{Progress: u.beginWork("restoring a backup to verify it")}
 	v, err := archive.Verify(ctx, u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
 	if err == nil && (v.Position != at || v.Hash.Sum != want) {
@@ -118,7 +118,8 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
 			e.addDamage(damage{Text: errorText(err), Found: time.Now()})
 		}
-		// An error of the target comes first: the files could not be read, so the damage may be out of date.
+		// Damage is the result, unless the target could not be read. The reports may then be out of date, so the
+		// error of the target is the result.
 		if open := e.openDamage(); len(open) > 0 && (scrubbed || errors.Is(err, archive.ErrDamaged)) {
 			err = errors.New(open[0].Text)
 		}
