@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -278,8 +279,8 @@ func TestTLSRenewed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := make(chan struct{}, 100)
-	b.messages = func(wire.Hello, *wire.Batch) { got <- struct{}{} }
+	var got atomic.Bool
+	b.messages = func(wire.Hello, *wire.Batch) { got.Store(true) }
 	tb := New(Config{Network: Secure(m.Node("b"), fb), Listeners: []net.Listener{lb}, Handler: b})
 	tb.Start()
 	defer tb.Close()
@@ -292,11 +293,12 @@ func TestTLSRenewed(t *testing.T) {
 		refused = ps[0].Refusal != nil && ps[0].Refusal.Code == wire.RefusedTLSExpired && !ps[0].OwnRefusal
 	}
 	ca.Renew(mine, "a", -time.Hour, time.Hour)
-	ta.Send(2, numbered(1, 10))
-	select {
-	case <-got:
-	case <-time.After(time.Minute):
-		t.Fatalf("nothing comes: %+v", ta.Peers())
+	// A dial with the old certificate may still be in flight, and its failure drops old messages.
+	for began := time.Now(); !got.Load(); time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatalf("no message has arrived: %+v", ta.Peers())
+		}
+		ta.Send(2, numbered(1, 10))
 	}
 }
 

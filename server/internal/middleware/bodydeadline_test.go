@@ -8,13 +8,16 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/server/internal/memconn"
 )
 
-// posting begins a request to a path; its body is what is written to the connection.
-func posting(t *testing.T, addr, path string, length int) net.Conn {
+// posting sends the header of a request. The caller writes the body to the connection.
+func posting(t *testing.T, l *memconn.Listener, path string, length int) net.Conn {
 	t.Helper()
-	c, err := net.Dial("tcp", addr)
+	c, err := l.Dial(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,10 +28,10 @@ func posting(t *testing.T, addr, path string, length int) net.Conn {
 	return c
 }
 
-// answerOn is what comes on a connection: an answer, and then its end.
+// answerOn reads a response, and reports whether the server closes the connection after it.
 func answerOn(t *testing.T, c net.Conn) (code int, body string, closed bool) {
 	t.Helper()
-	if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	in := bufio.NewReader(c)
@@ -44,10 +47,9 @@ func answerOn(t *testing.T, c net.Conn) (code int, body string, closed bool) {
 	return resp.StatusCode, string(b), resp.Close
 }
 
-// patience is how long a test waits for what has to happen: the machine may be busy.
-const patience = 30 * time.Second
+func TestBodyDeadline(t *testing.T) { synctest.Test(t, testBodyDeadline) }
 
-func TestBodyDeadline(t *testing.T) {
+func testBodyDeadline(t *testing.T) {
 	const grace = 200 * time.Millisecond
 	handlers := http.NewServeMux()
 	read := func(w http.ResponseWriter, r *http.Request) {
@@ -56,7 +58,7 @@ func TestBodyDeadline(t *testing.T) {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		select { // a while after it, too, the client is known to be there
+		select { // the deadline for the body must not cancel the request after the body has arrived
 		case <-time.After(3 * grace):
 			fmt.Fprint(w, len(b))
 		case <-r.Context().Done():
@@ -68,16 +70,12 @@ func TestBodyDeadline(t *testing.T) {
 	handlers.HandleFunc("/unread", func(http.ResponseWriter, *http.Request) {})
 	handlers.HandleFunc("/v3/lease/keepalive", func(http.ResponseWriter, *http.Request) {})
 	s := http.Server{Handler: &BodyDeadline{handlers, grace, 1000}}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := memconn.Listen(64 << 10)
 	ended := make(chan error)
 	go func() { ended <- s.Serve(l) }()
 	t.Cleanup(func() { s.Close(); <-ended })
-	addr := l.Addr().String()
 
-	// trickle sends a byte now and then for as long as it is heard.
+	// trickle sends one byte at a time until the connection is closed.
 	trickle := func(c net.Conn) {
 		for {
 			if _, err := c.Write([]byte("x")); err != nil {
@@ -87,15 +85,15 @@ func TestBodyDeadline(t *testing.T) {
 		}
 	}
 	for path, want := range map[string]int{"/read": 400, "/unread": 200, "/v3/lease/keepalive": 200} {
-		c := posting(t, addr, path, 100_000)
+		c := posting(t, l, path, 100_000)
 		go trickle(c)
 		code, body, closed := answerOn(t, c)
 		if code != want || code == 400 && !strings.Contains(body, "too slowly") || !closed {
 			t.Errorf("%s: %d %s, then closed: %v", path, code, body, closed)
 		}
 	}
-	// What is read after a body is no part of it.
-	c := posting(t, addr, "/read", 2)
+	// The deadline ends with the body.
+	c := posting(t, l, "/read", 2)
 	if _, err := c.Write([]byte("xx")); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +101,7 @@ func TestBodyDeadline(t *testing.T) {
 		t.Errorf("answered late: %d %s", code, body)
 	}
 	// A body may be large, and the network slow.
-	c = posting(t, addr, "/read", 2000)
+	c = posting(t, l, "/read", 2000)
 	for range 10 { // 500 ms
 		if _, err := c.Write(make([]byte, 200)); err != nil {
 			t.Fatal(err)
@@ -114,7 +112,7 @@ func TestBodyDeadline(t *testing.T) {
 		t.Errorf("slow, and large: %d %s", code, body)
 	}
 	// A stream of requests may pause.
-	c = posting(t, addr, "/v3/watch", 2)
+	c = posting(t, l, "/v3/watch", 2)
 	for range 2 {
 		time.Sleep(2 * grace)
 		if _, err := c.Write([]byte("x")); err != nil {
