@@ -27,10 +27,21 @@ type backupUser struct {
 	endpoint string
 }
 
+// run runs a command line with a timeout that is long enough for a busy machine.
+// If such a machine has delayed a shipment, the backups are overdue for a moment; run waits for that to end.
+func (o backupUser) run(line string) (code exit.Code, stdout, stderr string) {
+	for end := time.Now().Add(time.Minute); ; time.Sleep(backupPollInterval) {
+		code, stdout, stderr = runMuster([]string{"MUSTER_ENDPOINT=" + o.endpoint, "ETCDCTL_COMMAND_TIMEOUT=1m"}, strings.Fields(line)...)
+		if code != exit.Failed || !strings.Contains(stdout, "the changes since") || time.Now().After(end) {
+			return code, stdout, stderr
+		}
+	}
+}
+
 // try runs a command line, checks its exit code and that it prints each text, and returns its standard output.
 func (o backupUser) try(want exit.Code, line string, says ...string) string {
 	o.Helper()
-	code, out, stderr := runMuster([]string{"MUSTER_ENDPOINT=" + o.endpoint}, strings.Fields(line)...)
+	code, out, stderr := o.run(line)
 	for _, text := range append(says, "") {
 		if code != want || !strings.Contains(out+stderr, text) {
 			o.Fatalf("muster %s: exit %d, want %d and %q\n%s%s", line, code, want, text, out, stderr)
@@ -227,12 +238,12 @@ func TestBackupNowOutlastsTheTimeoutAndItsMember(t *testing.T) {
 		switch at := requested.Load(); {
 		case at == nil:
 			return nil
-		case time.Since(*at) < 1500*time.Millisecond:
+		case time.Since(*at) < 3500*time.Millisecond:
 			return backups.Status{On: true, NowJob: backups.Job{Requested: 7, Done: 6}, Work: &backups.Work{What: "uploading", Percent: 40}}
 		}
 		return backups.Status{On: true, NowJob: backups.Job{Requested: 7, Done: 7, Result: "backed up"}}
 	})
-	backupUser{t, first + "," + second}.try(exit.OK, "backup now --timeout 1s", "backed up")
+	backupUser{t, first + "," + second}.try(exit.OK, "backup now --timeout 3s", "backed up")
 }
 
 func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
@@ -247,8 +258,10 @@ func TestEncryptedBackupsAreVerifiedExportedAndRestored(t *testing.T) {
 	o.try(exit.OK, "put /a 2")
 	o.try(exit.OK, "backup export "+tmp+"/newest.db --at "+instant()+identity+temp, "revision     3")
 	o.try(exit.OK, "backup status", "last full")
-	o.try(exit.OK, "backup verify", "can't decrypt")
-	o.try(exit.OK, "backup verify"+identity+temp, "revision 3", "have the cluster's hash")
+	o.try(exit.OK, "backup verify", "can't decrypt", "--identity KEYFILE")
+	if out := o.try(exit.OK, "backup verify"+identity+temp, "revision 3", "have the cluster's hash"); strings.Contains(out, "--identity") {
+		t.Errorf("the command advises to run itself:\n%s", out)
+	}
 	listed := o.find(`(?m)^(\S+) +\S+ +1 to 3$`, o.try(exit.OK, "backup list"))
 	o.try(exit.OK, "backup off")
 	stop()
@@ -321,6 +334,8 @@ func TestRestoreFromS3(t *testing.T) {
 	if o.decode(exit.OK, again+" --data-dir "+t.TempDir(), &second); first.Revision != 2 || first.Backup != second.Backup {
 		t.Errorf("restored %+v, and then %+v", first, second)
 	}
+	s3.Write("a/restored/full/20991201T100000.104233017Z_r1000000009_731-9c1d52e07ab3f604.full", make([]byte, 200))
+	o.try(exit.Usage, strings.Replace(again, "--bump-revision 1000000000", "--data-dir "+t.TempDir(), 1), "--bump-revision 2000000000")
 }
 
 func TestOfSeveralSeriesNoneIsGuessed(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -94,7 +95,7 @@ func printWindows(w io.Writer, windows []archive.Window) {
 	}
 	var rows [][]string
 	for i, window := range windows {
-		if i > 0 {
+		if i > 0 && !windows[i-1].OnlyFull {
 			length := window.First.Time.Sub(windows[i-1].Last.Time)
 			rows = append(rows, []string{fmt.Sprintf("  (gap of %v)", roundGap(length))})
 		}
@@ -104,6 +105,10 @@ func printWindows(w io.Writer, windows []archive.Window) {
 		})
 	}
 	table(w, []string{"RESTORABLE FROM", "UNTIL", "REVISIONS"}, rows)
+	if i := slices.IndexFunc(windows, func(w archive.Window) bool { return !w.OnlyFull }); i > 0 {
+		printf(w, "Before %s, only full backups can be restored: the changes have expired or were not shipped.\n",
+			listedTime(windows[i].First.Time))
+	}
 }
 
 // roundGap rounds the length of a gap to seconds, or a short one to milliseconds.

@@ -149,13 +149,19 @@ type restorePoint struct {
 	At time.Time `json:"at,omitzero"` // as --at was understood
 }
 
-// restorePoint completes x. It warns of damaged files, and of a state that is later than the moment.
+// restorePoint adds the series and the requested time to x. It warns of damaged files, and of a state that
+// may differ from that of the moment.
 func (b *backupSource) restorePoint(x archive.Extracted) restorePoint {
 	for _, damage := range x.Skipped {
 		printf(b.app.err, "warning: %s; the state was restored from other files\n", damage)
 	}
 	if at := b.moment.Time; !at.IsZero() && x.Time.After(at) {
 		printf(b.app.err, "warning: the backups don't cover %s exactly; this is a full backup from later in that second\n", withZones(at))
+	}
+	if x.Incomplete {
+		printf(b.app.err, "warning: the changes after %s are not on the target; the keys are those of revision %d, "+
+			"but later changes of leases, users and roles at that revision are missing, if there were any\n",
+			withZones(x.Time.Local()), x.Revision)
 	}
 	x.Series = b.name
 	return restorePoint{x, b.moment.Time}

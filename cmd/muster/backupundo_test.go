@@ -80,7 +80,7 @@ func TestUndoReportsAKeyThatChangesAfterThePreview(t *testing.T) {
 	}
 
 	out := &onWrite{text: "to create", call: func() { o.try(exit.OK, "put /03 theirs") }}
-	code := (&app{out: out, err: out}).run(strings.Fields(undo + " --yes --endpoint " + o.endpoint))
+	code := (&app{out: out, err: out}).run(strings.Fields(undo + " --yes --timeout 1m --endpoint " + o.endpoint))
 	if code != exit.Unknown || !strings.Contains(out.String(), "not written: /03") || !strings.Contains(out.String(), "Wrote 11 of 12") {
 		t.Errorf("exit %d\n%s", code, out)
 	}

@@ -75,7 +75,12 @@ can't know whether the backups are overdue.`,
 			err = errors.New("the verification has failed")
 		}
 		v.OK = err == nil
-		return cmp.Or(s.print(v, func(w io.Writer) { v.print(w, st) }), err)
+		return cmp.Or(s.print(v, func(w io.Writer) {
+			v.print(w, st)
+			if st.On && len(st.Settings.Recipients) > 0 && source.keys == nil {
+				fmt.Fprintln(w, "\nTo test a restore on this machine, run: muster backup verify --identity KEYFILE")
+			}
+		}), err)
 	})
 }
 
@@ -152,7 +157,13 @@ func (v *verification) checkTarget(ctx context.Context, b *backupSource) error {
 		v.failed("nothing can be restored: there is no intact full backup")
 		return nil
 	}
-	if gaps := len(v.Windows) - 1; gaps > 0 {
+	gaps := 0
+	for _, w := range v.Windows[:len(v.Windows)-1] {
+		if !w.OnlyFull {
+			gaps++
+		}
+	}
+	if gaps > 0 {
 		v.passed("the backups have %s, whose moments can't be restored", event.Count(gaps, "gap"))
 	}
 	restored, err := b.verify(ctx, archive.Moment{})

@@ -53,7 +53,8 @@ Clients that keep a copy of the data by watching, as Kubernetes does, may have s
 newer revisions than the snapshot has. Use --bump-revision with a number that is
 larger than the number of writes since the snapshot, such as 1000000000, and
 --mark-compacted, so that these clients read everything again. With --from, both are the
-default; --bump-revision 0 keeps the revisions and their history.
+default; --bump-revision 0 keeps the revisions and their history. A second restore from the
+same backups needs a higher --bump-revision, which the first one prints.
 
 DIR must have no files of muster. Its disk needs as much free space as the plain snapshot has,
 and as much again for a temporary copy unless FILE is the plain snapshot; TMPDIR names

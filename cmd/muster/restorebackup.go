@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -60,16 +61,22 @@ func (a *app) restoreBackup(cmd *cobra.Command, out *output, source *backupSourc
 		if err := source.open(ctx, nil); err != nil {
 			return err
 		}
-		if len(source.changed("bump-revision", "revision-bump")) == 0 {
+		if !source.bumpGiven() {
 			r.BumpRevision = source.series.Bump()
 		}
 		if !cmd.Flags().Changed("mark-compacted") {
 			r.MarkCompacted = r.BumpRevision > 0
 		}
+		if err := r.checkEarlierRestores(ctx, source); err != nil {
+			return err
+		}
 		return source.read(ctx, func(read archive.ReadOptions) (err error) {
 			opt := archive.RestoreOptions{ReadOptions: read, Node: given.Node, BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted}
 			var x archive.Extracted
 			r.Restoration, x, err = archive.Restore(ctx, source.target, source.series, source.moment, dir, opt)
+			if errors.Is(err, muster.ErrData) {
+				return r.explainOccupied(ctx, source, dir, err)
+			}
 			r.restorePoint = source.restorePoint(x)
 			return err
 		})
@@ -80,21 +87,21 @@ func (a *app) restoreBackup(cmd *cobra.Command, out *output, source *backupSourc
 	if err != nil {
 		return err
 	}
-	r.Command = r.commandForOthers(source)
+	r.Command = r.command(source, "NAME")
 	if len(source.momentFlags()) == 0 {
 		r.BackupsEnd = source.newest().Time
 	}
 	return out.print(r, func(w io.Writer) { r.print(w, given.Node.Seeds, r.BumpRevision+source.series.Bump()) })
 }
 
-// commandForOthers returns a command that restores the same state, whatever the time, zone and working
-// directory are, and also if the series has grown.
-func (r *restoredBackup) commandForOthers(b *backupSource) string {
+// command returns a command that restores the same state for the member with this name. It doesn't depend
+// on the current time, the zone or the working directory, or on whether the series has grown.
+func (r *restoredBackup) command(b *backupSource, member string) string {
 	args := append([]string{"muster restore"}, b.arguments()...)
 	switch {
 	case !r.At.IsZero():
 		args = append(args, "--at", r.At.Format(time.RFC3339Nano))
-	case b.moment.Revision > 0 && b.moment.Revision < b.newest().Revision:
+	case b.moment.Revision > 0 && b.moment.Revision < b.newest().Revision && !r.Incomplete:
 		args = append(args, fmt.Sprint("--at-revision ", r.Revision))
 	default: // leases and users may still change at the newest revision
 		args = append(args, fmt.Sprint("--at-position ", r.Position.Seq))
@@ -107,7 +114,7 @@ func (r *restoredBackup) commandForOthers(b *backupSource) string {
 		args = append(args, "--"+name, shellWord(b.flags.Lookup(name).Value.String()))
 	}
 	if b.flags.Changed("name") {
-		args = append(args, "--name NAME")
+		args = append(args, "--name", shellWord(member))
 	}
 	return strings.Join(args, " ")
 }
@@ -135,7 +142,7 @@ Leave the data directories of the other machines empty, or run this command on t
 	printHowToStart(w, r.Restoration, seeds, "A backup")
 	fmt.Fprintln(w, "The new cluster has no backup settings: run `muster backup set`, unless its configuration has them.")
 	if r.BumpRevision > 0 {
-		// The default bump depends only on the series, so that all machines agree. A second restore would reuse the revisions.
+		// checkEarlierRestores notices this cluster only if it writes backups to the same target.
 		printf(w, "If clients use this cluster and you then restore again, add --bump-revision %d, or they may not notice.\n", nextBump)
 	}
 }

@@ -21,6 +21,9 @@ type Point struct {
 type Window struct {
 	First Point `json:"first"`
 	Last  Point `json:"last"`
+	// OnlyFull reports that the series has only full backups until the next window, because the changes
+	// have expired or were never shipped. Otherwise the time until the next window is a gap.
+	OnlyFull bool `json:"only_full,omitempty"`
 }
 
 // Windows returns the periods that the files cover, oldest first. No moment between two can be restored.
@@ -181,6 +184,21 @@ func (c *chains) windows() []Window {
 		} else if w.Last.Position.Seq > windows[n-1].Last.Position.Seq {
 			windows[n-1].Last = w.Last
 		}
+	}
+	// Retention deletes the oldest changes first, and the oldest file that it keeps may begin before the full
+	// backup that it continues. Changes that are missing after that file, or are in a damaged file, have not expired.
+	oldest := uint64(math.MaxUint64)
+	for _, f := range c.series.Changes {
+		if c.unusable[f.Name] {
+			oldest = min(oldest, f.From.Seq)
+		}
+		oldest = min(oldest, f.To.Seq)
+	}
+	for _, f := range c.series.omitted {
+		oldest = min(oldest, f.From.Seq)
+	}
+	for i := 1; i < len(windows) && windows[i].First.Position.Seq <= oldest; i++ {
+		windows[i-1].OnlyFull = true
 	}
 	return windows
 }

@@ -31,6 +31,9 @@ type Extracted struct {
 	Skipped []string `json:"skipped,omitempty"` // errors of damaged files that were not needed after all
 	// SkippedFiles has the name of the file for each element of Skipped.
 	SkippedFiles []string `json:"-"`
+	// Incomplete reports that the moment is a revision, and that the changes after the restored state are
+	// missing. The keys are exact, but the cluster may have changed leases, users or roles later at that revision.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // Extract writes the state at a moment to the empty directory dir, as kv.Load does. After an error,
@@ -225,6 +228,7 @@ func (x *extraction) result(r *replay) Extracted {
 		x.opt.Progress(100)
 	}
 	out := Extracted{Point: r.point, Series: x.chains.series.Name, Full: x.plan.full.Name, Changes: r.files}
+	out.Incomplete = x.at.Revision != 0 && !r.passed && r.point.Position.Seq < x.chains.newest().Position.Seq
 	for _, e := range x.skipped {
 		out.Skipped, out.SkippedFiles = append(out.Skipped, e.Error()), append(out.SkippedFiles, e.name)
 	}

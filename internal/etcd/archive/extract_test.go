@@ -40,7 +40,7 @@ func TestRandomMomentsRestoreToTheRecordedState(t *testing.T) {
 				}
 			}
 			last := c.ship()
-			if w := c.series().Windows(); !slices.Equal(w, []Window{{first.point(), last.point()}}) {
+			if w := c.series().Windows(); !slices.Equal(w, []Window{{First: first.point(), Last: last.point()}}) {
 				t.Fatalf("the windows are %+v; want one from %s to %s", w, first.Name, last.Name)
 			}
 			c.restores(Moment{}, c.last())
@@ -102,7 +102,12 @@ func TestAGapIsReportedWithTheNearestRestorePoints(t *testing.T) {
 	wantError(t, c.failure(Moment{Time: stranded.Time.In(zone)}), "is in a gap", "revisions 3 to 4",
 		FormatTime(before.Time.In(zone))+" (revision 2) and "+FormatTime(after.Time.In(zone))+" (revision 4)")
 	c.restores(Moment{Time: must(ParseTime(FormatTime(before.Time.In(zone)), epoch))}, c.stateAt(Moment{Revision: 2}))
-	c.restores(Moment{Revision: 2}, c.stateAt(Moment{Revision: 2}))
+	for revision, want := range map[int64]bool{1: false, 2: true, 4: false} {
+		at := Moment{Revision: revision}
+		if got := c.restores(at, c.stateAt(at)); got.Incomplete != want {
+			t.Errorf("the gap follows revision 2, but Incomplete is %t at revision %d", got.Incomplete, revision)
+		}
+	}
 	c.restores(Moment{Time: after.Time}, stranded)
 	c.restores(Moment{}, stranded)
 }

@@ -49,9 +49,9 @@ func (c *chains) explain(at Moment) error {
 	case at.compare(before) <= 0 || next == len(windows) && before.Position == newest.Position && at == Moment{}:
 		return fail("the files around %s don't continue each other: two copies of the cluster have written them, "+
 			"or a clock was wrong; the full backup before it is %s", moment, show(windows[next-1].First))
-	case next < len(windows) && len(c.series.Changes) == 0:
+	case next < len(windows) && windows[next-1].OnlyFull:
 		after := windows[next].First
-		return fail("%s is between two full backups, and the changes between them (%s) are not on the target; "+
+		return fail("%s is between two full backups, and the changes between them (%s) have expired or were not shipped; "+
 			"the nearest restore points are %s and %s", moment, revisionsBetween(before, after), show(before), show(after))
 	case next < len(windows):
 		after := windows[next].First

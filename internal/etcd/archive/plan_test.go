@@ -123,3 +123,30 @@ func TestPlanningScalesToManyFiles(t *testing.T) {
 		t.Logf("nested=%t: %d files took %v", nested, files, time.Since(began))
 	}
 }
+
+func TestExpiredChangesAreNotAGap(t *testing.T) {
+	var n names
+	for hour := range uint64(6) {
+		n.full(10*hour+1, minute(60*int(hour)))
+		n.changes(10*hour+1, 10*hour+11, minute(60*int(hour+1)).Add(-time.Second))
+	}
+	expired := n.Expired(must(ParseKeep("2h,24h")), n.Fulls[5].Name, nil)
+	kept := &Series{Fulls: n.Fulls, Changes: slices.DeleteFunc(n.Changes, func(f File) bool { return slices.Contains(expired, f) })}
+	for _, tt := range []struct {
+		name    string
+		damaged string
+		want    []bool
+	}{
+		{"intact", "", []bool{true, true, false}},
+		{"the oldest kept changes are damaged", kept.Changes[0].Name, []bool{true, true, false, false}},
+		{"the changes after them are damaged", kept.Changes[1].Name, []bool{true, true, false, false}},
+	} {
+		var got []bool
+		for _, w := range kept.Without(func(name string) bool { return name == tt.damaged }).Windows() {
+			got = append(got, w.OnlyFull)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: OnlyFull is %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}

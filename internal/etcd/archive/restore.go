@@ -11,7 +11,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/etcd/journal"
 	"github.com/musterhq/muster/internal/etcd/target"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
@@ -46,13 +45,14 @@ func Restore(
 	for {
 		// Nodes can found a cluster together only if they have the same Source, so this text must not change
 		// between releases. These values determine the state, regardless of which files were read.
-		opt.Node.Source = fmt.Sprintf("position %d-%016x %d %t", expected.Seq, expected.Sum, opt.BumpRevision, opt.MarkCompacted)
+		opt.Node.Source = fmt.Sprintf("position %d-%016x %d %t",
+			expected.Position.Seq, expected.Position.Sum, opt.BumpRevision, opt.MarkCompacted)
 		var got Extracted
 		out, err := muster.Restore(dir, opt.Node, func(image string) (_ uint64, err error) {
 			if got, err = x.run(ctx, image); err != nil {
 				return 0, err
 			}
-			if got.Position != expected {
+			if got.Position != expected.Position {
 				return 0, errMispredicted
 			}
 			return kv.PrepareFounding(vfs.Default, image, founding)
@@ -61,7 +61,7 @@ func Restore(
 		case err == nil:
 			return out, got, nil
 		case errors.Is(err, errMispredicted):
-			expected = got.Position
+			expected = got.Point
 			continue
 		case errors.Is(statErr, fs.ErrNotExist) && !errors.Is(err, muster.ErrData):
 			removeUnused(dir)
@@ -72,25 +72,33 @@ func Restore(
 
 var errMispredicted = errors.New("the restore has ended at another position than expected")
 
-// predict returns the position at which the extraction will probably end, because [muster.Restore] needs
+// Predict returns the state at which [Restore] will probably end. It writes nothing.
+func Predict(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (Point, error) {
+	x, err := prepare(ctx, t, s, at, opt)
+	if err != nil {
+		return Point{}, err
+	}
+	return x.predict(ctx)
+}
+
+// predict returns the state at which the extraction will probably end, because [muster.Restore] needs
 // its Source in advance. It reads only the last two files. The result is wrong if an earlier file has an
 // entry after the moment, or if a file turns out to be damaged; [Restore] then starts again.
-func (x *extraction) predict(ctx context.Context) (journal.Position, error) {
+func (x *extraction) predict(ctx context.Context) (Point, error) {
 	for {
-		last := x.plan.changes[max(len(x.plan.changes)-2, 0):]
-		if len(last) == 0 {
-			return x.plan.full.To, nil
+		r, last := &replay{extraction: x, point: x.plan.full.point()}, x.plan.changes
+		if n := len(last); n > 2 {
+			r.point, last = last[n-3].file.point(), last[n-2:]
 		}
-		r := &replay{extraction: x, point: Point{Position: last[0].at}}
 		var err error
 		for i := 0; i < len(last) && err == nil && !r.passed; i++ {
 			err = readFile(ctx, x.target, last[i].file, r.applyChanges)
 		}
 		if !x.skip(err) {
-			return r.point.Position, err
+			return r.point, err
 		}
 		if err := x.choose(ctx); err != nil {
-			return journal.Position{}, err
+			return Point{}, err
 		}
 	}
 }

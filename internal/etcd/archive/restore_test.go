@@ -71,7 +71,7 @@ func TestRestoreStartsAgainIfItEndsEarlierThanPredicted(t *testing.T) {
 	s := c.series()
 	at := Moment{Time: want.Time.Add(time.Second)}
 	x := must(prepare(t.Context(), c, s, at, ReadOptions{}))
-	if must(x.predict(t.Context())) == want.Position {
+	if must(x.predict(t.Context())).Position == want.Position {
 		t.Fatal("the prediction is right, so this test shows nothing")
 	}
 	byTime, got, err := Restore(t.Context(), c, s, at, t.TempDir(), RestoreOptions{})

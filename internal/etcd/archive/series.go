@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"math"
 	"path"
 	"regexp"
 	"slices"
@@ -23,6 +22,8 @@ type Series struct {
 	Name    string // of the folder; empty if the target is the folder itself
 	Fulls   []File // oldest first: sorted by To.Seq and Time
 	Changes []File // sorted by From.Seq, To.Seq and Time
+
+	omitted []File // the files of changes that Without has removed
 }
 
 // ReadSeries lists a series. It ignores files that muster has not named.
@@ -93,10 +94,18 @@ func compareFiles(a, b File) int {
 
 // Without returns a copy of s that lacks the files for whose names skip returns true.
 func (s *Series) Without(skip func(name string) bool) *Series {
-	without := func(files []File) []File {
-		return slices.DeleteFunc(slices.Clone(files), func(f File) bool { return skip != nil && skip(f.Name) })
+	out := &Series{Name: s.Name, omitted: slices.Clone(s.omitted)}
+	for f := range s.files {
+		switch skipped := skip != nil && skip(f.Name); {
+		case !skipped && f.Full:
+			out.Fulls = append(out.Fulls, *f)
+		case !skipped:
+			out.Changes = append(out.Changes, *f)
+		case !f.Full:
+			out.omitted = append(out.omitted, *f)
+		}
 	}
-	return &Series{Name: s.Name, Fulls: without(s.Fulls), Changes: without(s.Changes)}
+	return out
 }
 
 // files visits the full backups, and then the files of changes.
@@ -108,17 +117,6 @@ func (s *Series) files(yield func(*File) bool) {
 			}
 		}
 	}
-}
-
-// Bump returns a number that, added to any revision of s, gives a revision far above the newest one. It is a
-// multiple of 10^9, so that it stays the same while the series grows.
-func (s *Series) Bump() int64 {
-	const unit = 1_000_000_000
-	oldest, newest := int64(math.MaxInt64), int64(0)
-	for f := range s.files {
-		oldest, newest = min(oldest, f.Revision), max(newest, f.Revision)
-	}
-	return ((max(newest-oldest, 0)+unit/2)/unit + 1) * unit
 }
 
 // markerName is the name of the file that marks the folder of a series.
@@ -144,6 +142,12 @@ func Mark(ctx context.Context, t target.Target, series string) (id string, err e
 		err = fmt.Errorf("%s was written to %s, but can't be read back", name, t)
 	}
 	return id, err
+}
+
+// IsSeries reports whether a folder has a marker that this release can read.
+func IsSeries(ctx context.Context, t target.Target, folder string) bool {
+	id, _ := readMarker(ctx, t, folder)
+	return id != ""
 }
 
 // readMarker returns the ID of a series, or "" if its marker is missing or damaged.

@@ -130,7 +130,7 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 // verifyNewest restores the cluster's current state from the target, and returns what was checked.
 func (u *uploader) verifyNewest(ctx context.Context, newest *full) (string, error) {
 	if len(u.policy.Recipients) > 0 || newest.Summary.Encrypted {
-		return "Nothing was restored, because the members can't decrypt backups: `muster backup verify --identity KEYFILE` does that.", nil
+		return "Nothing was restored on the members, because they can't decrypt backups.", nil
 	}
 	at, hash := newest.Position, newest.Summary.Hash
 	if u.policy.maxLoss > 0 {
