@@ -119,5 +119,5 @@ func roundGap(d time.Duration) time.Duration {
 	return d.Round(time.Second)
 }
 
-// listedTime formats a time for --at, which takes the second of a full backup for that backup.
+// listedTime formats a time in whole seconds. Given to --at, the listed time of a full backup selects that backup.
 func listedTime(t time.Time) string { return t.Local().Format(time.RFC3339) }

@@ -33,7 +33,7 @@ func (b *backupSource) newest() archive.Point {
 }
 
 // shipped reports whether the target has the moment, or changes after it. A later full backup is not enough,
-// because it can arrive before the changes that lead to it.
+// because a full backup can reach the target before the changes that precede it.
 func (b *backupSource) shipped() bool {
 	at := b.moment
 	if at.Time.IsZero() && at.Revision == 0 {
@@ -52,7 +52,7 @@ func (b *backupSource) shipped() bool {
 const shipmentMargin = 20 * time.Second
 
 // awaitMoment waits until the moment is on the target, if the cluster is about to ship it. Without a moment,
-// it doesn't wait. If the moment doesn't arrive, the function that restores it says what the target has.
+// it doesn't wait. A moment that doesn't arrive is no error here; reading it fails later, with the details.
 func (b *backupSource) awaitMoment(ctx context.Context, s *session) error {
 	if b.shipped() || time.Until(b.moment.Time) > time.Second {
 		return nil

@@ -32,7 +32,7 @@ type backupSource struct {
 	at         string
 	tempDir    string
 
-	// These are set by parse. The flags set the revision and the position of the moment.
+	// These are set by parse, except that flags write directly to moment.Revision and moment.Seq.
 	moment archive.Moment
 	keys   *archive.Keys
 
@@ -67,7 +67,7 @@ func (b *backupSource) withMoment() *backupSource {
 
 // withScratch registers --temp-dir.
 func (b *backupSource) withScratch() *backupSource {
-	b.flags.StringVar(&b.tempDir, "temp-dir", "", "where to unpack the backup for the time of the command (default: TMPDIR)")
+	b.flags.StringVar(&b.tempDir, "temp-dir", "", "directory in which the backup is unpacked while the command runs (default: TMPDIR)")
 	return b
 }
 
@@ -82,7 +82,7 @@ func (b *backupSource) s3Flags() []string {
 	return b.changed("s3-endpoint", "s3-region", "s3-path-style", "s3-ca-file")
 }
 
-// givenFlag returns the name of a flag of b that is on the command line, or "".
+// givenFlag returns the name of a flag on the command line that applies only to backups, or "".
 func (b *backupSource) givenFlag() string {
 	return append(slices.Concat(b.momentFlags(), b.s3Flags(), b.changed("identity")), "")[0]
 }

@@ -70,7 +70,7 @@ Reading backups through the cluster needs the role root. Other users need --from
 			err = u.source.inScratch(func(scratch string) error { return u.run(ctx, scratch) })
 			return err
 		})
-		if exit.CodeOf(err) == exit.Unknown { // interruptible would say that nothing was changed
+		if exit.CodeOf(err) == exit.Unknown { // keys were written, but the error of interruptible says that nothing was changed
 			return err
 		}
 		return interrupted
@@ -153,7 +153,7 @@ func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch str
 // apply carries out the plan, and records the result in u.report.
 func (u *undoRun) apply(ctx context.Context) error {
 	progress, total := u.app.newStepProgress(), u.plan.Counts.Writes()
-	var missed int64 // omitted keys that the command would offer to write if it ran again
+	var missed int64 // number of keys that were not written, and that a repeated command would offer to write
 	result, err := u.plan.Apply(ctx, undo.ApplyOptions{
 		// The process may be killed before it prints the result.
 		Begin:    func(revision int64) { printf(u.app.err, "writing; the cluster is at revision %d\n", revision) },
@@ -173,7 +173,7 @@ func (u *undoRun) apply(ctx context.Context) error {
 	if ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted")
 	} else if err == nil && missed > 0 {
-		err = fmt.Errorf("%d of %d keys were left as they are", missed, total)
+		err = fmt.Errorf("%d of %d keys were not written", missed, total)
 		hint = "Look at these keys. If you repeat the command, it compares them anew and offers to overwrite them."
 	}
 	if err == nil || result.Written == 0 && !result.Unknown {

@@ -29,12 +29,12 @@ type undoReport struct {
 	Applied      bool         `json:"applied"` // false: the plan was only shown
 	Written      int64        `json:"written"`
 	Unknown      bool         `json:"unknown,omitempty"`         // one more transaction may have been applied
-	Before       int64        `json:"revision_before,omitempty"` // to go back to, in order to undo the undo
+	Before       int64        `json:"revision_before,omitempty"` // an undo to this revision reverts this undo
 	OmittedCount int64        `json:"omitted_count"`
 	Omitted      []omittedKey `json:"omitted,omitempty"`
 }
 
-// jsonKey is a key as in [keyValue].
+// jsonKey is a key in JSON: as text, or in base64 if it is not valid UTF-8.
 type jsonKey struct {
 	Key      string `json:"key"`
 	KeyBytes []byte `json:"key_base64,omitempty"`
@@ -62,7 +62,7 @@ type plannedKey struct {
 	Lease       int64 `json:"lease,omitempty"`
 }
 
-// eachShownStep calls show for the steps that are listed, and returns the number of the others.
+// eachShownStep calls show for the steps that are listed, and returns the number of steps that are not.
 func (u *undoRun) eachShownStep(show func(*undo.Step)) (hidden int64, err error) {
 	seen := map[undo.Action]int{}
 	err = u.plan.Steps(func(s *undo.Step) error {

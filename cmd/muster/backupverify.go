@@ -25,7 +25,7 @@ type verification struct {
 	OK       bool              `json:"ok"`
 	Series   string            `json:"series"`
 	Checked  []string          `json:"checked"`  // what was checked, in words
-	Failures []string          `json:"failures"` // of these checks
+	Failures []string          `json:"failures"` // the checks that have failed
 	Problems []backups.Problem `json:"problems,omitempty"`
 	Restored *archive.Verified `json:"restored,omitempty"` // on this machine
 	Windows  []archive.Window  `json:"windows,omitempty"`  // with --from; without the damaged files

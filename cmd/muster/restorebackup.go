@@ -19,7 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/etcd/snapshot"
 )
 
-// isTarget reports whether the argument FILE of a restore can only be meant as a target of backups.
+// isTarget reports whether the argument FILE of a restore names a target of backups: an S3 location, or a
+// directory that is not a data directory of etcd.
 func isTarget(file string) bool {
 	info, err := os.Stat(file)
 	return strings.HasPrefix(file, "s3://") || file != "-" && err == nil && info.IsDir() && !etcddata.IsDirectory(file)
@@ -47,7 +48,7 @@ type restoredBackup struct {
 	BackupsEnd time.Time `json:"backups_end,omitzero"`
 }
 
-// restoreBackup runs `muster restore --from`. given holds the values of the flags that a snapshot has too.
+// restoreBackup runs `muster restore --from`. given holds the flags that also apply to the restore of a snapshot.
 func (a *app) restoreBackup(cmd *cobra.Command, out *output, source *backupSource, dir string, given snapshot.RestoreOptions) error {
 	if other := source.changed("skip-hash-check", "entry", "wal-dir"); len(other) > 0 {
 		return exit.Usagef("--%s applies to a snapshot, not to --from", other[0])
@@ -103,7 +104,7 @@ func (r *restoredBackup) command(b *backupSource, member string) string {
 		args = append(args, "--at", r.At.Format(time.RFC3339Nano))
 	case b.moment.Revision > 0 && b.moment.Revision < b.newest().Revision && !r.Incomplete:
 		args = append(args, fmt.Sprint("--at-revision ", r.Revision))
-	default: // leases and users may still change at the newest revision
+	default: // a revision is not exact here, because later files may change leases and users at the same revision
 		args = append(args, fmt.Sprint("--at-position ", r.Position.Seq))
 	}
 	args = append(args, fmt.Sprint("--bump-revision ", r.BumpRevision))
@@ -143,6 +144,6 @@ Leave the data directories of the other machines empty, or run this command on t
 	fmt.Fprintln(w, "The new cluster has no backup settings: run `muster backup set`, unless its configuration has them.")
 	if r.BumpRevision > 0 {
 		// checkEarlierRestores notices this cluster only if it writes backups to the same target.
-		printf(w, "If clients use this cluster and you then restore again, add --bump-revision %d, or they may not notice.\n", nextBump)
+		printf(w, "If clients use this cluster and you then restore again, add --bump-revision %d, or they may miss changes.\n", nextBump)
 	}
 }

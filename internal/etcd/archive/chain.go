@@ -26,7 +26,8 @@ type Window struct {
 	OnlyFull bool `json:"only_full,omitempty"`
 }
 
-// Windows returns the periods that the files cover, oldest first. No moment between two can be restored.
+// Windows returns the periods that the files cover, oldest first. No moment between two windows
+// can be restored.
 func (s *Series) Windows() []Window { return newChains(s).windows() }
 
 // chains finds the chains in a series. A chain is a full backup, followed by files of changes that continue
@@ -35,12 +36,12 @@ type chains struct {
 	series  *Series
 	changes []*File // the files that have entries, sorted by To.Seq
 	// until maps a position to the latest time at which it was current. Empty files affect only this map.
-	// They are never read, because the cluster may delete them while a restore runs.
+	// Those files are never read, because the cluster may delete them while a restore runs.
 	until map[journal.Position]time.Time
 
 	unusable map[string]bool // names of damaged and missing files
 	// contains records whether a file that was read has an entry at a position. The name of a file shows only
-	// that it has an entry with the same Seq, which another copy of the cluster may have written.
+	// the range of Seq, and another copy of the cluster may have written different entries in that range.
 	contains map[junction]bool
 }
 
@@ -88,7 +89,7 @@ type search struct {
 	oldest bool                  // prefer chains from older full backups to those from newer ones
 }
 
-// prefers reports whether the chain a begins with a better full backup than b, which may be nil.
+// prefers reports whether the chain a begins with a better full backup than the chain b, or b is nil.
 func (s search) prefers(a, b *link) bool {
 	return b == nil || a.full != b.full && (a.full < b.full) == s.oldest
 }
@@ -106,7 +107,7 @@ func (c *chains) follow(s search) []*link {
 				open = append(open, l)
 			}
 		case s.prefers(l, known):
-			*known = *l // no chain extends it yet
+			*known = *l // safe, because no chain extends known yet
 		}
 	}
 	fulls, next := c.series.Fulls, 0
@@ -138,8 +139,8 @@ func (c *chains) follow(s search) []*link {
 }
 
 // endingInside returns a chain that ends at an entry in the middle of f, so that f may continue it, or nil.
-// Of several such chains it takes the first if s prefers old full backups, and otherwise the last. It drops
-// files from the end of that chain if f has their entries too.
+// Of several such chains, endingInside takes the first if s prefers old full backups, and otherwise the last.
+// Files at the end of that chain are dropped if f has their entries too.
 func (c *chains) endingInside(f *File, links []*link, s search) *link {
 	inside := func(l *link) bool {
 		at := l.file.To

@@ -53,7 +53,7 @@ func (u *unit) times(n int64) string {
 	return fmt.Sprintf("%d %ss", n, u.name)
 }
 
-// durationInWords returns d in the largest unit of which it is a multiple, but one day as 24 hours.
+// durationInWords returns d in the largest unit of which it is a multiple. One day is written as 24 hours.
 func durationInWords(d time.Duration) string {
 	i := slices.IndexFunc(units, func(u unit) bool { return d%u.length == 0 && (d != u.length || d < day) })
 	return units[i].times(int64(d / units[i].length))

@@ -28,7 +28,7 @@ type Extracted struct {
 	Series  string   `json:"series"`
 	Full    string   `json:"full"`              // name of the full backup
 	Changes int      `json:"changes"`           // number of files of changes
-	Skipped []string `json:"skipped,omitempty"` // errors of damaged files that were not needed after all
+	Skipped []string `json:"skipped,omitempty"` // errors of damaged files in whose place other files were read
 	// SkippedFiles has the name of the file for each element of Skipped.
 	SkippedFiles []string `json:"-"`
 	// Incomplete reports that the moment is a revision, and that the changes after the restored state are
@@ -83,7 +83,7 @@ func openError(f *File, err error) error {
 	return err
 }
 
-// prepare plans an extraction. It finds a gap and a wrong key without reading much or writing anything.
+// prepare plans an extraction. It reports a gap or a wrong key early: it reads little, and writes nothing.
 func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt ReadOptions) (*extraction, error) {
 	if err := at.check(); err != nil {
 		return nil, err
@@ -146,8 +146,9 @@ func (x *extraction) skip(err error) bool {
 	return ok
 }
 
-// probe reports whether the files of the plan continue each other. It reads a file only if the plan enters it
-// in the middle, where the name proves nothing. probe also tries the keys on the first and the last file.
+// probe reports whether the files of the plan continue each other. The names show that, except where the
+// plan begins to use a file in its middle; only such files are read. probe also checks that the private keys
+// open the first and the last file.
 func (x *extraction) probe(ctx context.Context) (bool, error) {
 	if err := x.tryKeys(ctx, x.plan.full); err != nil {
 		return false, err
@@ -178,7 +179,7 @@ func (x *extraction) tryKeys(ctx context.Context, f *File) error {
 	})
 }
 
-// scan visits the state after each entry of a file of changes.
+// scan calls visit with the state after each entry of a file of changes.
 func (x *extraction) scan(ctx context.Context, f *File, visit func(Point)) error {
 	return readFile(ctx, x.target, f, func(r *reader) error {
 		entry := func(en *journal.Entry) error {

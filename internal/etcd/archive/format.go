@@ -45,7 +45,7 @@ type header struct {
 	Since, Now int64 // see ChangesOptions; 0 in a full backup
 	// AgeBytes is the length of age's header and nonce, with which the body begins. 0: not encrypted.
 	AgeBytes uint32
-	// CRC covers the other fields and those bytes of the body. With it, a reader tells a wrong key from
+	// CRC covers the other fields and those bytes of the body. It lets a reader tell a wrong key from
 	// damage without reading the whole file.
 	CRC uint32
 }

@@ -84,8 +84,8 @@ func (k Keep) String() string {
 // Periods are counted back from verified, the name of the newest full backup that was verified.
 // Files for which damaged returns true count as absent, and expire with their period. damaged may be nil.
 //
-// Nothing expires unless verified is an undamaged file of s. That backup, the undamaged one before it, and
-// the changes from there on are kept whatever their times are, because a clock can be wrong.
+// Nothing expires unless verified is an undamaged file of s. That backup, the undamaged backup before it, and
+// all changes since the older of the two are kept whatever their times are, because a clock can be wrong.
 func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool) []File {
 	intact := func(f File) bool { return damaged == nil || !damaged(f.Name) }
 	newest := slices.IndexFunc(s.Fulls, func(f File) bool { return f.Name == verified && intact(f) })
@@ -97,7 +97,8 @@ func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool
 	base := baseOfWindow(s.Fulls[:newest+1], start, intact)
 	seq := s.Fulls[base].To.Seq
 
-	// An empty file records that nothing changed until its Time. A later file from the same position implies that.
+	// An empty file records that nothing changed until its Time. A later file that begins at the same position
+	// records this too, so the empty file is no longer needed.
 	latest := map[journal.Position]time.Time{}
 	for _, f := range s.Changes {
 		if intact(f) && f.Time.After(latest[f.From]) {
@@ -121,7 +122,7 @@ func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool
 }
 
 // baseOfWindow returns the index of the full backup from which the moments after start are restored.
-// fulls ends with the verified backup. The result is an earlier, intact backup if there is one.
+// fulls ends with the verified backup. The result is an intact backup before that one, if there is any.
 func baseOfWindow(fulls []File, start time.Time, intact func(File) bool) int {
 	now := fulls[len(fulls)-1].Time
 	base := slices.IndexFunc(fulls, func(f File) bool { return f.Time.After(start) && !f.Time.After(now) })

@@ -40,7 +40,7 @@ func (m Moment) compare(p Point) int {
 	return +1
 }
 
-// plan lists the files that restore a moment. The last may have entries after the moment.
+// plan lists the files that restore a moment. The last file may have entries after the moment.
 type plan struct {
 	at      Moment
 	full    *File
@@ -90,8 +90,8 @@ func (c *chains) planFullAtSecond(at Moment) *plan {
 	return nil
 }
 
-// lastFileBefore returns the last file of the chain that gets closest to a moment, or nil if that file is
-// not a file of changes.
+// lastFileBefore returns the last file of the chain that gets closest to a moment. It returns nil if there
+// is no chain, or if the chain has only a full backup.
 func (c *chains) lastFileBefore(at Moment) *File {
 	s, _ := c.searchFor(at)
 	if links := c.follow(s); len(links) > 0 && !links[len(links)-1].file.Full {
@@ -145,7 +145,8 @@ func (c *chains) newest() (p Point) {
 	return p
 }
 
-// horizons returns a function that returns the highest Seq that a chain reaches if whole files are appended.
+// horizons returns a function that tells how far a chain can be continued: the highest Seq that is reached
+// by appending files that each begin where the previous one ends.
 func (c *chains) horizons() func(*link) uint64 {
 	horizon := make(map[journal.Position]uint64, len(c.changes))
 	for _, f := range slices.Backward(c.changes) {

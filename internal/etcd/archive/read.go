@@ -18,8 +18,8 @@ import (
 	"github.com/musterhq/muster/internal/etcd/target"
 )
 
-// Check reads a file back and verifies its checksum, and that it has the right name. It needs no key.
-// It returns the summary of a full backup. Of a file of changes it sets only Encrypted.
+// Check reads a file back and verifies its checksum, and that its header matches its name. It needs no key.
+// It returns the summary of a full backup. For a file of changes, only the field Encrypted is set.
 func Check(ctx context.Context, t target.Target, f File) (Summary, error) {
 	src, err := t.Open(ctx, f.Name, 0)
 	if err != nil {
@@ -39,8 +39,8 @@ type reader struct {
 	file File
 	src  *bufio.Reader
 	hash hash.Hash
-	// failed is the error of the target or of ctx. It is kept here because age and zstd would make it
-	// look like damage.
+	// failed is the error of the target or of ctx. It is kept here because, after it has passed through
+	// age and zstd, it can't be told from damage.
 	failed error
 	ended  bool // src has reached the end of the file
 

@@ -30,7 +30,7 @@ const (
 // that was imported from etcd can be larger.
 const maxField = 128 << 20
 
-// encoder writes records. After an error it writes nothing more, and each record returns that error.
+// encoder writes records. After an error it writes nothing more, and the methods for records return that error.
 type encoder struct {
 	w   *bufio.Writer
 	err error
@@ -228,7 +228,8 @@ func (d *decoder) end() {
 	}
 }
 
-// full visits the records of the full backup f. It returns the errors of the callbacks; others are left in d.err.
+// full passes the records of the full backup f to the callbacks, and returns their errors. Errors of
+// decoding are left in d.err.
 func (d *decoder) full(f File, state func(etcdsnap.State) error, version func(etcdsnap.Change) error) error {
 	tag, st := d.int(), d.state()
 	if tag != tagState || st.Revision != f.Revision {

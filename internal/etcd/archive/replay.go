@@ -19,7 +19,7 @@ type replay struct {
 	dir    string
 	loader journal.Loader // nil: only point is updated
 
-	point     Point // of the store
+	point     Point // the state that has been loaded so far
 	passed    bool  // an entry after the moment was seen
 	files     int   // number of files of changes that were read
 	unchecked int   // bytes loaded since the free space was checked
@@ -88,8 +88,8 @@ func (r *replay) applyChanges(src *reader) error {
 	return err
 }
 
-// load passes c to add if it has the prefix. From time to time it checks the free space, because the size
-// of the files is only a lower bound for that of the store.
+// load passes c to add if its key has the prefix. From time to time load checks the free space, because the
+// store can be much larger than the files.
 func (r *replay) load(c etcdsnap.Change, add func(etcdsnap.Change) error) error {
 	const checkBytes = 16 << 20
 	if !bytes.HasPrefix(c.Key, r.opt.Prefix) {
@@ -148,7 +148,7 @@ const (
 // The files must be opened in their order.
 type readAhead struct {
 	target  target.Target
-	pending chan chan []byte // has the content of each file, or nil if it is large or can't be read
+	pending chan chan []byte // one channel for each file, with the result of readSmall
 	cancel  func()
 	running sync.WaitGroup
 }

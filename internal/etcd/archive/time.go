@@ -168,7 +168,7 @@ func (f *timeFields) readWord(word string) error {
 	return f.zone.read(word)
 }
 
-// unclearDate returns the error for a date whose first two numbers are the day and the month in any order.
+// unclearDate returns the error for a date such as 1/12/2026, in which either a or b may be the month.
 func unclearDate(a, b int, year string) error {
 	if len(year) == 2 {
 		year = "20" + year

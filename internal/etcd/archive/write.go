@@ -69,8 +69,8 @@ type ChangesOptions struct {
 	// before Until. Now is a time after the view was taken. The time of an entry is its stamp,
 	// raised to just after Since and then lowered to Now, which limits the effect of a wrong clock.
 	Since, Until, Now time.Time
-	// MaxBytes ends the file early, after the entry that reaches it. The Time of such a file is just
-	// before that of the next entry, but no later than Until. 0: no limit.
+	// MaxBytes ends the file early, after the entry with which it reaches this size. The Time of such a file
+	// is just before the time of the next entry, but no later than Until. 0: no limit.
 	MaxBytes int64
 }
 
@@ -91,7 +91,7 @@ func WriteChanges(ctx context.Context, t target.Target, v journal.View, opt Chan
 		if f.empty() {
 			return Summary{}, nil
 		}
-		// The journal is trimmed after the upload, so this is the last chance to notice that it is wrong.
+		// The journal is trimmed after the upload, so this is the last chance to notice a wrong entry.
 		at := f.From
 		err := v.Entries(ctx, f.From.Seq, f.To.Seq, func(en *journal.Entry) error {
 			if at = at.Next(en.Stamp, en.Revision); at != en.Position {
@@ -192,8 +192,8 @@ type compressor struct {
 // compressors holds an idle compressor for full backups (true), and one for files of changes.
 var compressors = map[bool]freeList[compressor]{true: make(freeList[compressor], 1), false: make(freeList[compressor], 1)}
 
-// newCompressor returns a compressor for a full backup or for changes. Only the first also shrinks text without
-// repetitions, such as base64: for changes, that CPU time would lower the rate of writes.
+// newCompressor returns a compressor for a full backup or for changes. The compressor for full backups also
+// shrinks text without repetitions, such as base64. For changes, the extra CPU time would slow down writes.
 func newCompressor(full bool) (*compressor, error) {
 	if c := compressors[full].get(); c != nil {
 		return c, nil
@@ -242,7 +242,8 @@ func writeFile(w io.Writer, h header, recipients []age.Recipient, body func(*enc
 
 // writeHeader writes h to w, and returns the writer of the compressed records.
 func writeHeader(w io.Writer, h header, recipients []age.Recipient) (payload io.WriteCloser, err error) {
-	// age.Encrypt writes its header immediately. It is buffered, because h comes first and contains its checksum.
+	// age.Encrypt writes its header immediately. That header is buffered, because h precedes it in the file
+	// and contains its checksum.
 	var ageHeader bytes.Buffer
 	body := &redirect{&ageHeader}
 	payload = body

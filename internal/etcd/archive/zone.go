@@ -64,7 +64,8 @@ func (z *zoneFields) location(local *time.Location) (*time.Location, error) {
 	return location, nil
 }
 
-// resolve returns the time at which the clocks in a location show wall, which is given in UTC.
+// resolve returns the time at which the clocks in a location show the date and time of day of wall.
+// wall must be in UTC.
 func (z *zoneFields) resolve(wall time.Time, location *time.Location) (time.Time, error) {
 	// If the clocks are changed near this time, the offsets of the day before and the day after differ.
 	var all, valid []time.Time

@@ -44,8 +44,8 @@ func (l *Loader) scanVersions() error {
 // addEvent checks a version, and adds its event to the sorter. older is the previous version of the
 // same key, or nil. The value of the sorted record is the kind of the event, followed by the user key.
 //
-// The event log starts at the compacted revision of the full backup, even if entries have compacted
-// more. The store then purges that history when it is opened.
+// The event log starts at the compacted revision of the full backup, even if later entries have compacted
+// further. The store purges the history between the two revisions when it is opened.
 func (l *Loader) addEvent(c, older *mvcc.Change) error {
 	if c.Key == nil {
 		return nil
@@ -70,7 +70,7 @@ func (l *Loader) addEvent(c, older *mvcc.Change) error {
 // follows reports whether c can be the next version after older, which may be nil.
 func (l *Loader) follows(c, older *mvcc.Change) bool {
 	switch {
-	case c.Main < l.begin.Compacted: // not in the event log, so a purge would never remove a tombstone or an older version
+	case c.Main < l.begin.Compacted: // c gets no event, so no purge would ever remove a tombstone or an older version
 		return older == nil && !c.Deleted()
 	case c.Main <= l.begin.Current: // history that was imported from etcd may have gaps
 		return true

@@ -7,7 +7,7 @@
 //  2. The changes of the entries are sorted by key.
 //  3. One scan of all versions checks them, and derives the event log and the keys of leases.
 //
-// The index is not written. A store with large values builds it in the background when it is opened.
+// The index of the keys is not written. A store with large values builds that index in the background when it is opened.
 package load
 
 import (
@@ -26,7 +26,7 @@ import (
 )
 
 // Loader implements [journal.Loader]. It returns an [etcdsnap.ErrDamaged] for input that no store can
-// have produced, but allows whole keys to be left out. After an error, all its methods fail.
+// have produced, but the input may omit all versions of a key. After an error, all its methods fail.
 type Loader struct {
 	ctx      context.Context
 	database *engine.Database
@@ -163,7 +163,7 @@ func (l *Loader) Change(c etcdsnap.Change) error {
 	})
 }
 
-// Finish writes everything except the state, which it returns.
+// Finish completes the database, except for its record of the revisions: the caller writes the returned state.
 func (l *Loader) Finish() (engine.State, error) {
 	ingest := func() error { return l.tables.Ingest(l.ctx) }
 	writeChanges := func() error { return l.sorter.Drain(l.ctx, l.tables.Set) }

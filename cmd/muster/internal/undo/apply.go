@@ -92,7 +92,8 @@ func (p *Plan) Apply(ctx context.Context, opt ApplyOptions) (Result, error) {
 // size returns the bytes of keys and values that s adds to a transaction.
 func (s *Step) size() int { return 3*len(s.Key) + len(s.Value) }
 
-// write writes the steps in one transaction if it can. It omits steps until the cluster accepts the rest.
+// write writes the steps in one transaction if it can. If the cluster refuses it, write leaves out the steps
+// whose key has changed or whose lease has ended, or splits a transaction that is too large, and tries again.
 func (a *applier) write(ctx context.Context, steps []*Step) error {
 	for deadline := time.Now().Add(retryTimeout); len(steps) > 0; {
 		if err := context.Cause(ctx); err != nil {
@@ -160,7 +161,7 @@ func (a *applier) omitModified(ctx context.Context, steps []*Step, resp *pb.TxnR
 			rest = append(rest, s)
 			continue
 		}
-		if a.result.Unknown { // the change may be that of an earlier attempt
+		if a.result.Unknown { // an earlier attempt of this transaction may have changed the key
 			current, err := a.cluster.KV.Range(ctx, &pb.RangeRequest{Key: s.Key})
 			if err != nil {
 				return nil, err

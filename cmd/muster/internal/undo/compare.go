@@ -23,7 +23,7 @@ import (
 
 // Cluster sends requests to the running cluster. Its errors are those of a client.Conn.
 type Cluster struct {
-	// Range reads keys at one revision, in parts. Leases is used while Range runs.
+	// Range reads keys at one revision, in parts. Requests to Leases are sent while Range runs.
 	Range  func(ctx context.Context, req *pb.RangeRequest, handle func(part *pb.RangeResponse, last bool) error) error
 	KV     pb.KVClient
 	Leases pb.LeaseClient
@@ -64,7 +64,7 @@ type Step struct {
 	CurrentSize int    // of the value in the cluster
 }
 
-// Counts are numbers of keys.
+// Counts holds the number of keys for each outcome of the comparison.
 type Counts struct {
 	Create    int64 `json:"create"`
 	Change    int64 `json:"change"`
@@ -136,7 +136,8 @@ func prefixRange(prefix []byte) *pb.RangeRequest {
 	return &pb.RangeRequest{Key: prefix, RangeEnd: keyrange.Prefix(prefix).End()}
 }
 
-// eachPair calls visit for each key of either side, in order. One argument is nil if that side lacks the key.
+// eachPair calls visit for each key of the earlier state or of the cluster, in order. old is nil if the earlier
+// state lacks the key, and current is nil if the cluster does.
 func (p *Plan) eachPair(ctx context.Context, earlier Store, visit func(old, current *mvccpb.KeyValue) error) error {
 	next, stop := iter.Pull2(keysOf(ctx, earlier, prefixRange(p.opt.Prefix)))
 	defer stop()
