@@ -55,8 +55,9 @@ type RestoreOptions struct {
 // at least 2.
 //
 // dir must have no files of a node. It is complete and durable when Restore returns. After
-// an error or a crash, no node starts with it, and Restore can be called again. Errors: ErrData,
-// ErrDisk, ErrConfig, and those of image.
+// an error or a crash, Restore can be called again. No node starts on a part of the data. If image
+// fails, a dir that was missing or empty is so again, and a node that is started there has no data.
+// Errors: ErrData, ErrDisk, ErrConfig, and those of image.
 func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")
 	checked, err := opt.check(dir)

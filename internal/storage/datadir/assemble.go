@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -12,13 +13,15 @@ import (
 
 // Assemble creates the data directory of a new node. fill writes the content; it must
 // not use the Dir afterwards. If Assemble is interrupted, no node starts on the
-// directory, and Assemble can be repeated. On return the directory is durable.
+// directory, and Assemble can be repeated. On return the directory is durable. If fill fails,
+// a directory that was missing or empty is so again.
 //
 // path must have no files of a node, except those of an interrupted Assemble. Otherwise the error
 // is [ErrOccupied]. Other errors are [ErrInUse] and those of fill.
 func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	opt.FS, opt.Offline = cmp.Or(opt.FS, fsys.OS), false
 	fs := opt.FS
+	before, listErr := fs.List(path)
 	if err := makeDir(fs, path); err != nil {
 		return err
 	}
@@ -33,7 +36,20 @@ func Assemble(path string, opt Options, fill func(*Dir) error) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(assemble(fs, path, opt, fill), lock.Close())
+	err = errors.Join(assemble(fs, path, opt, fill), lock.Close())
+	if err != nil && len(before) == 0 {
+		removeUnused(fs, path, errors.Is(listErr, os.ErrNotExist))
+	}
+	return err
+}
+
+// removeUnused removes the lock file if path has no other files, and then path too if Assemble has
+// created it. It ignores errors, because the caller already has a more important one.
+func removeUnused(fs fsys.FS, path string, created bool) {
+	names, _ := fs.List(path)
+	if slices.Equal(names, []string{lockFile}) && fs.Remove(filepath.Join(path, lockFile)) == nil && created {
+		_ = fs.Remove(path)
+	}
 }
 
 // assemble creates the content in a subdirectory and then moves it into path.

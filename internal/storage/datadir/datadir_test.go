@@ -429,3 +429,26 @@ func FuzzIdentity(f *testing.F) {
 		}
 	})
 }
+
+// A directory that a failed restore leaves behind looks like a result, and etcdutl refuses one that
+// has a lock file.
+func TestFailedAssembleLeavesTheDirectoryAsItWas(t *testing.T) {
+	fs, failure := crashfs.New(), errors.New("bad backup")
+	fail := func() {
+		t.Helper()
+		if err := Assemble(path, Options{FS: fs}, func(*Dir) error { return failure }); !errors.Is(err, failure) {
+			t.Fatal(err)
+		}
+	}
+	fail()
+	if names, err := fs.List(path); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the missing directory has %q, %v", names, err)
+	}
+	if err := fs.MkdirAll(path, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	fail()
+	if names, err := fs.List(path); err != nil || len(names) > 0 {
+		t.Errorf("the empty directory has %q, %v", names, err)
+	}
+}

@@ -3,6 +3,7 @@ package recovery
 import (
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -64,7 +65,7 @@ func TestRestore(t *testing.T) {
 		t.Error("two restores of one backup are one cluster")
 	}
 
-	// An image that can't be written leaves an empty directory.
+	// An image that can't be written leaves no directory.
 	bad := crashfs.New()
 	opt.FS = bad
 	broken := errors.New("broken")
@@ -74,10 +75,8 @@ func TestRestore(t *testing.T) {
 	if _, err := Restore(path, opt, func(string) (uint64, error) { return 1, nil }); err == nil {
 		t.Error("an image of nothing was taken")
 	}
-	names, err := bad.List(path)
-	check(t, err)
-	if !slices.Equal(names, []string{"LOCK"}) {
-		t.Errorf("a restore that failed leaves %v", names)
+	if names, err := bad.List(path); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a restore that failed leaves %v, %v", names, err)
 	}
 }
 
