@@ -2,6 +2,7 @@ package muster
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/storage/recovery"
@@ -15,10 +16,18 @@ type Inspection struct {
 	Incarnation cluster.Incarnation `json:"incarnation"`
 	Epoch       uint64              `json:"epoch"` // number of starts
 
+	// LastStart is the time at which the node was last started, or restored if it has not run yet.
+	// [Inspect] sets it even if it returns an error, so it is zero only if the directory has no node.
+	LastStart time.Time `json:"last_start,omitzero"`
+
 	Cluster    string            `json:"cluster,omitempty"` // its name; "" if the node doesn't know one yet
 	ClusterID  cluster.ClusterID `json:"cluster_id"`
 	Generation uint64            `json:"generation"`
 	Stage      string            `json:"stage"` // blank, promised, accepted, member or removed
+
+	// Restored is true if [Restore] has created the directory, and the node has not yet founded or
+	// joined a cluster.
+	Restored bool `json:"restored,omitempty"`
 
 	Term      uint64 `json:"term"` // the highest known term
 	LastTerm  uint64 `json:"last_term"`

@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/etcddata"
 	"github.com/musterhq/muster/cmd/muster/internal/etcdflags"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/cmd/muster/internal/logging"
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
 )
@@ -56,9 +57,12 @@ larger than the number of writes since the snapshot, such as 1000000000, and
 default; --bump-revision 0 keeps the revisions and their history. A second restore from the
 same backups needs a higher --bump-revision, which the first one prints.
 
-DIR must have no files of muster. Its disk needs as much free space as the plain snapshot has,
-and as much again for a temporary copy unless FILE is the plain snapshot; TMPDIR names
-another place for that copy. If the command is interrupted, repeat it.`,
+DIR must have no files of muster. If a member with etcd's flags has used DIR, it is enough
+to remove DIR/member: the command then moves muster's files to a subdirectory.
+
+The disk needs as much free space as the plain snapshot has, and as much again for a
+temporary copy unless FILE is the plain snapshot; TMPDIR names another place for that
+copy. If the command is interrupted, repeat it.`,
 	}
 	a.addRestore(cmd, false)
 	return cmd
@@ -141,6 +145,11 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 				node.Cluster = cmp.Or(token, node.Cluster)
 			}
 		}
+		log, err := logging.New(a.err, "info", "text")
+		if err != nil {
+			return err
+		}
+		opt.BeforeWrite = func() error { return etcddata.BeforeRestore(dir, log) }
 		switch {
 		case len(args) == 0:
 			return a.restoreBackup(cmd, out, source, dir, opt)
@@ -154,7 +163,7 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 			return exit.Usagef("--%s needs --from TARGET; it does not apply to a snapshot", source.givenFlag())
 		}
 		if etcddata.IsDirectory(args[0]) {
-			return a.restoreEtcdDirectory(cmd, out, args[0], dir, opt)
+			return a.restoreEtcdDirectory(cmd, out, args[0], dir, opt, log)
 		}
 		if flags.Changed("wal-dir") {
 			printf(a.err, "warning: --wal-dir has no effect: the log is in %s\n", dir)

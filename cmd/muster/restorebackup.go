@@ -72,7 +72,13 @@ func (a *app) restoreBackup(cmd *cobra.Command, out *output, source *backupSourc
 			return err
 		}
 		return source.read(ctx, func(read archive.ReadOptions) (err error) {
-			opt := archive.RestoreOptions{ReadOptions: read, Node: given.Node, BumpRevision: r.BumpRevision, MarkCompacted: r.MarkCompacted}
+			opt := archive.RestoreOptions{
+				ReadOptions:   read,
+				Node:          given.Node,
+				BumpRevision:  r.BumpRevision,
+				MarkCompacted: r.MarkCompacted,
+				BeforeWrite:   given.BeforeWrite,
+			}
 			var x archive.Extracted
 			r.Restoration, x, err = archive.Restore(ctx, source.target, source.series, source.moment, dir, opt)
 			if errors.Is(err, muster.ErrData) {

@@ -2,20 +2,18 @@ package main
 
 import (
 	"io"
+	"log/slog"
 
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/cmd/muster/internal/etcddata"
-	"github.com/musterhq/muster/cmd/muster/internal/logging"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
 )
 
 // restoreEtcdDirectory runs `muster restore` for the data directory of a stopped etcd.
-func (a *app) restoreEtcdDirectory(cmd *cobra.Command, out *output, from, dir string, opt snapshot.RestoreOptions) error {
-	log, err := logging.New(a.err, "info", "text")
-	if err != nil {
-		return err
-	}
+func (a *app) restoreEtcdDirectory(
+	cmd *cobra.Command, out *output, from, dir string, opt snapshot.RestoreOptions, log *slog.Logger,
+) error {
 	r, err := etcddata.Import(cmd.Context(), from, dir, etcddata.ImportOptions{
 		Node:          opt.Node,
 		WALDir:        cmd.Flag("wal-dir").Value.String(),

@@ -163,7 +163,8 @@ func TestImportIsRepeatedAfterACrashWhileFilesWereMoved(t *testing.T) {
 	m.serveAlone()
 	record, err := os.ReadFile(m.path("etcd-member.json"))
 	m.check(err, os.Mkdir(m.path("retiring"), 0o700))
-	m.check(os.WriteFile(m.path("etcd-member.json"), append([]byte(`{"importing":true,"retiring":true,`), record[1:]...), 0o600))
+	record = append([]byte(`{"importing":true,"retiring":"muster-before-crash",`), record[1:]...)
+	m.check(os.WriteFile(m.path("etcd-member.json"), record, 0o600))
 	for _, name := range []string{"identity", "state", "log"} {
 		m.check(os.Rename(m.path(name), m.path("retiring/"+name)))
 	}
@@ -173,6 +174,52 @@ func TestImportIsRepeatedAfterACrashWhileFilesWereMoved(t *testing.T) {
 	m.expectEmpty()
 	_, err = muster.Inspect(m.retired())
 	m.check(err)
+}
+
+// Scripts for etcd move the subdirectory member away before they restore a snapshot, and move it back
+// if the restore fails or was a mistake.
+func TestRestoreAfterMemberWasMovedAway(t *testing.T) {
+	t.Parallel()
+	for name, imported := range map[string]bool{"placeholder": false, "imported": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := newEtcdMember(t, "a")
+			if imported {
+				m.restore()
+			}
+			file := filepath.Join(t.TempDir(), "empty.db")
+			m.start()
+			m.await("written", "put", "other", "value")
+			m.await("saved", "snapshot", "save", file)
+			m.await("written", "put", "key", "value")
+			m.stop()
+			restore := func(file string, want exit.Code) {
+				t.Helper()
+				if code, _, stderr := runMuster(nil, "snapshot", "restore", file, "--data-dir", m.dir, "--name", m.name); code != want {
+					t.Fatalf("exit %d, want %d: %s", code, want, stderr)
+				}
+			}
+			restore(file, exit.Data)
+			m.check(os.Rename(m.path("member"), m.path("member.bak")))
+			restore(m.path("identity"), exit.Failed) // not a snapshot
+			_, err := muster.Inspect(m.dir)
+			m.check(err)
+			restore(file, exit.OK)
+			earlier := m.retired()
+			m.check(os.RemoveAll(m.path("member"))) // the script is run again
+			restore(file, exit.OK)
+			m.expectEmpty()
+
+			m.check(os.RemoveAll(m.path("member")), os.Rename(m.path("member.bak"), m.path("member")))
+			m.start()
+			if code := m.running.wait(); code != exit.Data || !strings.Contains(m.running.stderr.String(), "--data-dir "+earlier) {
+				t.Fatalf("after member was put back: exit %d, %s", code, &m.running.stderr)
+			}
+			m.start("--data-dir", earlier)
+			m.await("value", "get", "key")
+			m.stop()
+		})
+	}
 }
 
 func TestForceNewClusterGuards(t *testing.T) {

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -22,6 +20,10 @@ type RestoreOptions struct {
 	Node          muster.RestoreOptions // Restore sets its Source
 	BumpRevision  int64                 // see kv.FoundingOptions and Series.Bump
 	MarkCompacted bool
+
+	// BeforeWrite, if not nil, is called after the moment has been found, and before the data directory
+	// is changed.
+	BeforeWrite func() error
 }
 
 // Restore creates dir as the data directory of a new cluster with the state at a moment.
@@ -37,11 +39,13 @@ func Restore(
 		return muster.Restoration{}, Extracted{}, err
 	}
 	expected, err := x.predict(ctx)
+	if err == nil && opt.BeforeWrite != nil {
+		err = opt.BeforeWrite()
+	}
 	if err != nil {
 		return muster.Restoration{}, Extracted{}, err
 	}
 	founding := kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted}
-	_, statErr := os.Lstat(dir)
 	for {
 		// Nodes can found a cluster together only if they have the same Source, so this text must not change
 		// between releases. These values determine the state, regardless of which files were read.
@@ -57,16 +61,13 @@ func Restore(
 			}
 			return kv.PrepareFounding(vfs.Default, image, founding)
 		})
-		switch {
-		case err == nil:
+		if err == nil {
 			return out, got, nil
-		case errors.Is(err, errMispredicted):
-			expected = got.Point
-			continue
-		case errors.Is(statErr, fs.ErrNotExist) && !errors.Is(err, muster.ErrData):
-			removeUnused(dir)
 		}
-		return muster.Restoration{}, Extracted{}, err
+		if !errors.Is(err, errMispredicted) {
+			return muster.Restoration{}, Extracted{}, err
+		}
+		expected = got.Point
 	}
 }
 
@@ -100,13 +101,6 @@ func (x *extraction) predict(ctx context.Context) (Point, error) {
 		if err := x.choose(ctx); err != nil {
 			return Point{}, err
 		}
-	}
-}
-
-// removeUnused removes the data directory of a failed restore, if only its lock file is left in it.
-func removeUnused(dir string) {
-	if left, err := os.ReadDir(dir); err == nil && len(left) == 1 && os.Remove(filepath.Join(dir, left[0].Name())) == nil {
-		_ = os.Remove(dir) // an empty directory does no harm
 	}
 }
 

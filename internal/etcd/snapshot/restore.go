@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -60,6 +58,10 @@ type RestoreOptions struct {
 	Node          muster.RestoreOptions // Restore sets its Source
 	BumpRevision  int64                 // see kv.FoundingOptions
 	MarkCompacted bool                  // see kv.FoundingOptions
+
+	// BeforeWrite, if not nil, is called after the snapshot has been verified, and before the data
+	// directory is changed.
+	BeforeWrite func() error
 }
 
 // Restore verifies a snapshot, and creates dir as the data directory of a new cluster with the
@@ -72,27 +74,20 @@ func Restore(ctx context.Context, r io.Reader, dir string, opt RestoreOptions) (
 		// files differ between two restores, but the state depends only on these values.
 		d.sum.Write(d.tail)
 		opt.Node.Source = fmt.Sprintf("%x %d %t", d.sum.Sum(nil), opt.BumpRevision, opt.MarkCompacted)
-		_, missing := os.Lstat(dir)
-		var extractErr error
+		if opt.BeforeWrite != nil {
+			if err := opt.BeforeWrite(); err != nil {
+				return err
+			}
+		}
 		out, err = muster.Restore(dir, opt.Node, func(image string) (uint64, error) {
-			if extractErr = extract(image); extractErr != nil {
-				return 0, extractErr
+			if err := extract(image); err != nil {
+				return 0, err
 			}
 			return kv.PrepareFounding(vfs.Default, image, founding)
 		})
-		if extractErr != nil && errors.Is(missing, fs.ErrNotExist) {
-			removeUnused(dir)
-		}
 		return err
 	})
 	return out, err
-}
-
-// removeUnused removes the data directory of a failed restore, if only its lock file is left in it.
-func removeUnused(dir string) {
-	if left, err := os.ReadDir(dir); err == nil && len(left) == 1 && os.Remove(filepath.Join(dir, left[0].Name())) == nil {
-		_ = os.Remove(dir) // an empty directory does no harm
-	}
 }
 
 // withVerified verifies the snapshot in r, and then calls use. Until use returns, extract

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -14,14 +15,10 @@ import (
 // whether there was a node. If Retire is interrupted, no node starts on the directory, and Retire
 // can be repeated. The error is [ErrInUse] if the node runs.
 func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
-	_, err = fs.Stat(filepath.Join(path, identityFile))
-	switch {
-	case isStaging(fs, filepath.Join(path, retiringDir)):
-	case errors.Is(err, os.ErrNotExist) && hasLostIdentity(fs, path):
-	case errors.Is(err, os.ErrNotExist):
-		return false, nil
-	case err != nil:
-		return false, err
+	if !isStaging(fs, filepath.Join(path, retiringDir)) {
+		if _, hasNode, err := LastStart(fs, path); !hasNode {
+			return false, err
+		}
 	}
 	if path, err = resolve(fs, path); err != nil {
 		return false, err
@@ -36,12 +33,24 @@ func Retire(fs fsys.FS, path, name string) (moved bool, err error) {
 	return err == nil, errors.Join(err, lock.Close())
 }
 
-// hasLostIdentity reports whether a directory without an identity file has the other files of a node.
-// A single file with the name of the state file may be unrelated.
-func hasLostIdentity(fs fsys.FS, path string) bool {
-	_, noState := fs.Stat(filepath.Join(path, stateFile))
-	_, noSnapshots := fs.Stat(filepath.Join(path, snapshotDir))
-	return noState == nil && noSnapshots == nil && !isStaging(fs, filepath.Join(path, assemblyDir))
+// LastStart reports whether path has a node, and when that node was last started or created. It
+// reads no file and needs no lock, so it also works if the node runs or is damaged.
+func LastStart(fs fsys.FS, path string) (t time.Time, hasNode bool, err error) {
+	identity, err := fs.Stat(filepath.Join(path, identityFile))
+	if err == nil {
+		return identity.ModTime(), true, nil
+	}
+	if !errors.Is(err, os.ErrNotExist) {
+		return t, false, err
+	}
+	// A node that has lost its identity file can be repaired. It is recognised by two of its files,
+	// because an unrelated file may have the name of one.
+	state, stateErr := fs.Stat(filepath.Join(path, stateFile))
+	_, snapshotErr := fs.Stat(filepath.Join(path, snapshotDir))
+	if stateErr != nil || snapshotErr != nil || isStaging(fs, filepath.Join(path, assemblyDir)) {
+		return t, false, nil
+	}
+	return state.ModTime(), true, nil
 }
 
 // retire collects the files in a staging directory, which keeps nodes from starting until it is

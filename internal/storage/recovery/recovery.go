@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -38,10 +39,12 @@ type Report struct {
 	ID          cluster.NodeID
 	Incarnation cluster.Incarnation
 	Epoch       uint64
+	LastStart   time.Time
 	Cluster     string
 	ClusterID   cluster.ClusterID
 	Generation  uint64
 	Stage       string
+	Restored    bool
 
 	Term, LastTerm, LastIndex, First, Committed, Snapshot uint64
 
@@ -71,11 +74,13 @@ type Outcome struct {
 // interrupted an operation, the report shows the result that the start will complete. Inspect returns
 // the errors of packages datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the node runs.
 func Inspect(dir string, opt Options) (Report, error) {
+	lastStart, _, _ := datadir.LastStart(cmp.Or(opt.FS, fsys.OS), dir) // open fails with the same error
 	p, err := open(dir, opt)
 	if err != nil {
-		return Report{}, err
+		return Report{LastStart: lastStart}, err
 	}
 	r := p.report()
+	r.LastStart = lastStart
 	return r, p.close()
 }
 
@@ -172,8 +177,8 @@ func (p *stopped) report() Report {
 	r := Report{
 		Dir: p.dir.Path(), Name: id.Name, ID: p.self.NodeID, Incarnation: id.Incarnation, Epoch: id.Epoch,
 		Cluster: all.Cluster, ClusterID: h.State.ClusterID, Generation: max(all.Generation, h.State.Generation),
-		Stage: string(cmp.Or(h.State.Stage, wire.Blank)),
-		Term:  h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.Image,
+		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil,
+		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.Image,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint,
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
@@ -185,7 +190,7 @@ func (p *stopped) report() Report {
 // excluded, and a member whose disk was put back. Options.Outdated overrides both refusals.
 const (
 	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
-	rolledBack = "its disk is not trusted, because it was put back to an older state: take another member's, unless none has more data"
+	rolledBack = "its data directory is an old copy: re-form the cluster around another member, unless this one has the most data"
 )
 
 // NeedsOutdated reports whether ForceNew accepts the member only with Options.Outdated.

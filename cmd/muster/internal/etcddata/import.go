@@ -38,7 +38,8 @@ func IsDirectory(path string) bool {
 }
 
 // Import creates a node in dir from the data directory of a stopped etcd, whose cluster may have
-// had other members. Both may be the same directory; the files of a node there are then moved away.
+// had other members. from and dir may be the same directory; the files of a node there are then
+// moved away.
 func Import(ctx context.Context, from, dir string, opt ImportOptions) (muster.Restoration, error) {
 	s := Start{Node: &muster.Config{DataDir: from, Name: opt.Node.Name, Cluster: opt.Node.Cluster}, WALDir: opt.WALDir}
 	etcd, err := etcddir.Open(from, opt.WALDir)
@@ -65,7 +66,8 @@ func Import(ctx context.Context, from, dir string, opt ImportOptions) (muster.Re
 
 // checkTarget returns an error if dir has a node that an import of from must not replace.
 func checkTarget(from, dir string) error {
-	if _, hasNode := lastStart(dir); !hasNode {
+	node := inspectNode(dir)
+	if !node.exists {
 		return nil
 	}
 	source, sourceErr := os.Stat(from)
@@ -75,9 +77,9 @@ func checkTarget(from, dir string) error {
 	switch err := cmp.Or(sourceErr, targetErr, recordErr, err); {
 	case err != nil:
 		return err
-	case !os.SameFile(source, target):
+	case !os.SameFile(source, target) && !r.wasRemoved(dir):
 		return refuse(fmt.Errorf("%s already has the data of a node", dir), "Choose another --data-dir.")
-	case r.describes(now) && hasServed(dir):
+	case r.describes(now) && node.hasServed:
 		return refuse(fmt.Errorf("%s has been imported already, and the node may have received writes since", dir),
 			"To go back to etcd's data all the same, remove "+filepath.Join(dir, recordFile)+" and repeat the command.")
 	}
@@ -110,7 +112,10 @@ func importDir(
 	if err != nil {
 		return out, image, err
 	}
-	var r record
+	r, err := loadRecord(dir)
+	if err != nil {
+		return out, image, err
+	}
 	if err := replaceNode(dir, &r, record{Member: now, Importing: true, FixedFounders: opt.FixedFounders}, opt.Log); err != nil {
 		return out, image, err
 	}
@@ -131,13 +136,14 @@ func moveContent(from, to string) error {
 }
 
 // Supersede records that the node in dir, which was just restored from a snapshot, takes the place
-// of etcd's files there, if there are any.
+// of etcd's files or of an earlier node there. It does nothing in a new directory.
 func Supersede(dir string) error {
 	now, err := inspectMember(dir)
 	if _, noRecord := os.Stat(filepath.Join(dir, recordFile)); err != nil || now.Content != etcdFiles && noRecord != nil {
 		return err
 	}
-	return record{Member: now}.save(dir)
+	old, _ := loadRecord(dir) // a damaged record is replaced
+	return (&record{Retired: old.Retired}).adopt(dir, now)
 }
 
 // checkStopped returns an error if a node runs on a data directory.

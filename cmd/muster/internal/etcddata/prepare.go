@@ -2,9 +2,10 @@
 // etcd manage.
 //
 // etcd keeps everything in the subdirectory member. Scripts replace that subdirectory to restore a
-// snapshot, and remove it to wipe a member. muster keeps its files beside it. So a record says which
-// subdirectory the node's files belong to, and each start compares the two. A node that was started
-// with etcd's flags and has no such subdirectory gets a placeholder, so that its removal shows too.
+// snapshot, and remove it to wipe a member. muster keeps its files beside it. So a record describes the
+// subdirectory that the node's files belong to, and each start checks whether it is still the same. If a
+// node is started with etcd's flags and has no subdirectory member, muster creates one with a
+// placeholder file, so that it can notice a removal there too.
 //
 // etcd's files are only read. A node's files are never deleted, only moved to a subdirectory.
 package etcddata
@@ -12,7 +13,6 @@ package etcddata
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"io"
 	"log/slog"
 	"os"
@@ -45,17 +45,25 @@ func Prepare(ctx context.Context, s Start) error {
 		return err
 	}
 	now, err := inspectMember(dir)
-	switch {
-	case err != nil:
+	if err != nil {
+		return err
+	}
+	var node storedNode
+	if r.Member.Content != nothing || now.Content == etcdFiles { // Inspect reads the whole log, so avoid it if possible
+		node = inspectNode(dir)
+	}
+	switch earlier := r.earlierData(dir, now); {
+	case earlier != "":
+		err = s.refusePutBack(earlier, now)
 	case now.Content == etcdFiles:
-		err = s.withEtcdFiles(ctx, &r, now)
+		err = s.withEtcdFiles(ctx, &r, now, &node)
 	default:
-		err = s.withoutEtcdFiles(&r, now)
+		err = s.withoutEtcdFiles(&r, now, node)
 	}
 	if err != nil {
 		return err
 	}
-	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !hasServed(dir) {
+	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !node.hasServed {
 		s.Node.Seeds, s.Node.Single = nil, true // the node takes the seeds from its directory, if there are any
 	}
 	if r.JoinOnly && len(s.Node.Seeds) > 0 {
@@ -66,18 +74,18 @@ func Prepare(ctx context.Context, s Start) error {
 
 // KeepsNode reports whether dir has a node, and [Prepare] would let that node start with its data.
 func KeepsNode(dir string) bool {
-	_, hasNode := lastStart(dir)
 	r, recordErr := loadRecord(dir)
 	now, err := inspectMember(dir)
-	return hasNode && recordErr == nil && err == nil && !r.Retiring &&
-		(r.describes(now) || r.Member.Content == nothing && now.Content != etcdFiles)
+	return recordErr == nil && err == nil && r.Retiring == "" && r.earlierData(dir, now) == "" &&
+		(r.describes(now) || r.Member.Content == nothing && now.Content != etcdFiles) && inspectNode(dir).exists
 }
 
-func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) error {
+// withEtcdFiles prepares a start when the subdirectory member has etcd's files. If it imports them, it
+// updates r and node.
+func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node *storedNode) error {
 	dir := s.Node.DataDir
-	lastStart, hasNode := lastStart(dir)
 	switch {
-	case r.describes(now) && hasNode:
+	case r.describes(now) && node.exists:
 		return r.confirm(dir, now)
 	case r.describes(now) && !r.Importing:
 		return s.refuseOutdated()
@@ -90,10 +98,10 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) erro
 	// The node's data is replaced only by files that were restored after its last start.
 	isNew := r.Member.Content != etcdFiles || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
-		isNew = now.Created.After(lastStart)
+		isNew = now.Created.After(node.lastStart)
 	}
 	switch _, isMember := etcd.Members[etcd.Self]; {
-	case hasNode && !(etcd.Restored && isNew):
+	case node.exists && !(etcd.Restored && isNew):
 		return s.refuseTwoHistories(etcd)
 	case !etcd.Restored && (len(etcd.Members) > 1 || !isMember):
 		return s.refuseCluster(etcd)
@@ -101,8 +109,8 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) erro
 		return s.refuseV2()
 	}
 	opt := ImportOptions{Log: s.Log, Node: muster.RestoreOptions{Name: s.Node.Name, Cluster: s.Node.Cluster, Seeds: seeds(etcd)}}
-	// A restore without --name and --initial-cluster lists a default member, which says nothing about
-	// the cluster. If each node founded alone, there would be several clusters.
+	// Without --name and --initial-cluster, etcdutl lists only a member named "default". If each node took
+	// that list, each would found its own cluster, so the flags of this start decide instead.
 	opt.FixedFounders = !etcd.Restored || len(etcd.Members) > 1 || etcd.Members[etcd.Self].Name == s.Node.Name
 	s.Log.Info("importing etcd's data", "data_dir", dir, "restored_from_snapshot", etcd.Restored)
 	_, image, err := importDir(ctx, etcd, dir, opt)
@@ -111,30 +119,38 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) erro
 	}
 	s.Log.Info("imported etcd's data; etcd's files are unchanged, and don't receive later writes",
 		"revision", image.Revision, "etcd_files", filepath.Join(dir, "member"))
+	*node = inspectNode(dir)
 	*r, err = loadRecord(dir)
 	return err
 }
 
-func (s Start) withoutEtcdFiles(r *record, now memberDir) error {
+// withoutEtcdFiles prepares a start when the subdirectory member is missing or has the placeholder. It
+// updates r.
+func (s Start) withoutEtcdFiles(r *record, now memberDir, node storedNode) error {
 	dir := s.Node.DataDir
-	_, hasNode := lastStart(dir)
 	switch {
-	case r.Member.Content == nothing || !hasNode:
+	case r.Member.Content == nothing || !node.exists:
 		r.FixedFounders, r.Importing = false, false
 	case r.describes(now):
 		return r.confirm(dir, now)
 	case now.Content == placeholder:
 		return s.refuseCopy()
 	default:
-		if err := s.wipe(r); err != nil {
+		if err := s.wipe(r, node); err != nil {
 			return err
 		}
 	}
-	member, err := os.Stat(filepath.Join(dir, "member"))
-	if !s.EtcdFlags && r.Created.IsZero() || err == nil && !member.IsDir() {
+	if !s.EtcdFlags && r.Created.IsZero() {
 		return nil
 	}
-	if now.Content == nothing {
+	return r.adopt(dir, now)
+}
+
+// adopt saves the record with a description of the subdirectory member, which currently is now. If that
+// subdirectory is missing or empty, adopt first creates the placeholder.
+func (r *record) adopt(dir string, now memberDir) (err error) {
+	member, statErr := os.Stat(filepath.Join(dir, "member"))
+	if isFile := statErr == nil && !member.IsDir(); now.Content == nothing && !isFile {
 		path := filepath.Join(dir, placeholderFile)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			return err
@@ -155,27 +171,39 @@ func (s Start) withoutEtcdFiles(r *record, now memberDir) error {
 }
 
 // wipe moves the node's files away, because the subdirectory member was removed.
-func (s Start) wipe(r *record) error {
+func (s Start) wipe(r *record, node storedNode) error {
 	dir := s.Node.DataDir
-	// An operator may remove etcd's files only to free their space. That must not lead to an empty
-	// cluster, even if it is done on all members.
+	// An operator may have removed etcd's imported files just to free their space. That must not lead to
+	// an empty cluster, even if it was done on all members.
 	joinOnly := r.Member.Content == etcdFiles
-	if joinOnly {
-		stored, err := muster.Inspect(dir)
-		hasOthers := slices.ContainsFunc(stored.Members, func(m cluster.Member) bool { return m.ID != stored.ID })
-		if len(s.Node.Seeds) == 0 || err == nil && !hasOthers && hasServed(dir) {
-			return s.refuseWipe()
-		}
+	if joinOnly && (len(s.Node.Seeds) == 0 || node.isAlone) {
+		return s.refuseWipe()
 	}
 	if err := replaceNode(dir, r, record{JoinOnly: joinOnly}, s.Log); err != nil {
 		return err
 	}
-	s.Log.Warn("this member starts without data, as a member of etcd would, because its directory was removed",
+	s.Log.Warn("this member starts without data, as a member of etcd would, because the subdirectory member was removed",
 		"removed", filepath.Join(dir, "member"))
+	s.Log.Warn("if `etcdutl snapshot restore` has failed because the data directory was not empty: stop this member, " +
+		"remove the subdirectory member again, and run `muster snapshot restore` with the same arguments")
 	if joinOnly {
-		s.Log.Warn("this member only joins a cluster; to let it found an empty one, stop it and remove that directory again")
+		s.Log.Warn("this member only joins a cluster; to let it found an empty one, stop it and remove the subdirectory member again")
 	}
 	return nil
+}
+
+// BeforeRestore moves the files of the node in dir away if the subdirectory member was removed, as
+// scripts for etcd do before they restore a snapshot. Otherwise it does nothing.
+func BeforeRestore(dir string, log *slog.Logger) error {
+	r, err := loadRecord(dir)
+	switch {
+	case err != nil:
+		return nil //nolint:nilerr // the restore refuses a directory that has a node, and otherwise replaces the record
+	case r.wasRemoved(dir):
+		return replaceNode(dir, &r, record{JoinOnly: r.Member.Content == etcdFiles}, log)
+	}
+	_, err = resumeRecord(dir, log)
+	return err
 }
 
 // confirm updates the record if an import has finished, or if the directory was copied.
@@ -189,11 +217,14 @@ func (r *record) confirm(dir string, now memberDir) error {
 
 // replaceNode replaces the record r by next, and moves the files of the node away if there is one.
 func replaceNode(dir string, r *record, next record, log *slog.Logger) error {
-	if _, next.Retiring = lastStart(dir); next.Retiring {
+	next.Retired = r.Retired
+	if inspectNode(dir).exists {
 		// The record of a running node must stay as it is.
 		if err := checkStopped(dir); err != nil {
 			return err
 		}
+		next.Retiring = retiredPrefix + time.Now().UTC().Format("20060102T150405.000Z")
+		next.Retired = append(next.Retired, retiredNode{Dir: next.Retiring, Member: r.Member})
 	}
 	if err := next.save(dir); err != nil {
 		return err
@@ -207,38 +238,40 @@ func replaceNode(dir string, r *record, next record, log *slog.Logger) error {
 // previous node have yet to be moved away, resumeRecord first moves them.
 func resumeRecord(dir string, log *slog.Logger) (record, error) {
 	r, err := loadRecord(dir)
-	if err != nil || !r.Retiring {
+	if err != nil || r.Retiring == "" {
 		return r, err
 	}
-	name := retiredPrefix + time.Now().UTC().Format("20060102T150405.000Z")
-	moved, err := muster.Retire(dir, name)
+	moved, err := muster.Retire(dir, r.Retiring)
 	if err != nil {
 		return r, err
 	}
 	if moved {
-		log.Warn("moved this member's previous data away; delete it when you no longer need it", "moved_to", filepath.Join(dir, name))
+		log.Warn("moved this member's previous data away; delete it when you no longer need it",
+			"moved_to", filepath.Join(dir, r.Retiring))
 	}
-	r.Retiring = false
+	r.Retiring = ""
 	return r, r.save(dir)
 }
 
-// lastStart reports whether a data directory has a node, and when that node was last started.
-func lastStart(dir string) (t time.Time, hasNode bool) {
-	info, err := os.Stat(filepath.Join(dir, "identity"))
-	if err == nil {
-		return info.ModTime(), true
-	}
-	// A directory with a state file has a node even if the identity file is lost, because the node can
-	// be repaired. A state file beside "assembling" is only the rest of an interrupted import.
-	_, noState := os.Stat(filepath.Join(dir, "state"))
-	_, notAssembling := os.Stat(filepath.Join(dir, "assembling"))
-	return time.Now(), noState == nil && notAssembling != nil
+// storedNode describes the node in a data directory.
+type storedNode struct {
+	exists    bool
+	lastStart time.Time
+	// hasServed is false only if the node was restored, and has not been a member of a cluster since.
+	hasServed bool
+	// isAlone is true if the node is known to be the only member of a cluster.
+	isAlone bool
 }
 
-// hasServed reports whether the node in a data directory has become a member since its restore. It
-// returns true if the state can't be read.
-func hasServed(dir string) bool {
-	var state struct{ Body struct{ Restored any } }
-	b, err := os.ReadFile(filepath.Join(dir, "state"))
-	return err != nil || json.Unmarshal(b, &state) != nil || state.Body.Restored == nil
+// inspectNode describes the node in a data directory. A node that is running or damaged counts as one
+// that has served.
+func inspectNode(dir string) storedNode {
+	stored, err := muster.Inspect(dir)
+	hasOthers := slices.ContainsFunc(stored.Members, func(m cluster.Member) bool { return m.ID != stored.ID })
+	return storedNode{
+		exists:    !stored.LastStart.IsZero(),
+		lastStart: stored.LastStart,
+		hasServed: !stored.Restored,
+		isAlone:   err == nil && !stored.Restored && !hasOthers,
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -27,6 +28,7 @@ const (
 
 const placeholderText = `muster keeps this member's data beside this directory, not in it. A copy of this directory is no backup.
 If this directory is removed, the member starts without data, as a member of etcd does.
+etcdutl refuses to restore a snapshot beside muster's files: use "muster snapshot restore" with the same arguments.
 `
 
 // content says what the directory member holds.
@@ -43,7 +45,8 @@ type memberDir struct {
 	Content content `json:"content"`
 	// Sum is a checksum of the start of etcd's database, which changes whenever etcd runs on it.
 	Sum string `json:"sum,omitempty"`
-	// Created tells two restores of the same snapshot apart, whose files may be equal.
+	// Created is the time at which the files were created. It distinguishes two restores of the same
+	// snapshot, whose files may be equal.
 	Created time.Time `json:"created,omitzero"`
 }
 
@@ -54,17 +57,46 @@ type record struct {
 	// data directory was copied, and Member.Created means nothing.
 	Created time.Time `json:"created"`
 
-	// Importing is set until the node's files are complete. Retiring is set until those of the
-	// previous node have been moved away.
+	// Importing is set until the node's files are complete.
 	Importing bool `json:"importing,omitempty"`
-	Retiring  bool `json:"retiring,omitempty"`
+	// Retiring is the subdirectory to which the files of the previous node have yet to be moved, or "".
+	Retiring string `json:"retiring,omitempty"`
+	// Retired lists the previous nodes, oldest first.
+	Retired []retiredNode `json:"retired,omitempty"`
 
 	// FixedFounders is set if etcd's list of members has priority over the configured seeds.
 	FixedFounders bool `json:"fixed_founders,omitempty"`
-	// JoinOnly is set if the node has replaced one whose files may have been the cluster's last copy.
+	// JoinOnly is set if the node must not found a cluster, because the previous node may have had the
+	// last copy of the data.
 	JoinOnly bool `json:"join_only,omitempty"`
 
 	copied bool // see Created
+}
+
+// retiredNode describes a node whose files were moved away.
+type retiredNode struct {
+	Dir    string    `json:"dir"`    // the subdirectory that has the files
+	Member memberDir `json:"member"` // the directory member that they belonged to
+}
+
+// earlierData returns the subdirectory with the files of a previous node if now is that node's
+// directory member, which an operator has moved away and put back. Otherwise it returns "".
+func (r *record) earlierData(dir string, now memberDir) string {
+	if now.Content == nothing || r.describes(now) {
+		return ""
+	}
+	for _, old := range slices.Backward(r.Retired) {
+		if _, err := os.Stat(filepath.Join(dir, old.Dir)); err == nil && (&record{Member: old.Member}).describes(now) {
+			return old.Dir
+		}
+	}
+	return ""
+}
+
+// wasRemoved reports whether the directory member that the record describes has been removed.
+func (r *record) wasRemoved(dir string) bool {
+	now, err := inspectMember(dir)
+	return err == nil && r.Member.Content != nothing && now.Content == nothing
 }
 
 // isReplacedBy reports whether the files of now were created at another time than the recorded ones.

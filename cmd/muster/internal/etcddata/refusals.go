@@ -116,7 +116,17 @@ func (s Start) refuseWipe() error {
 	return refuse(fmt.Errorf("etcd's files in %s were removed, but muster's files beside them still have this member's data, "+
 		"and it knows no other member to join", s.path("member")),
 		"To go on with that data, run:", s.forgetCommand(false),
+		"To restore a snapshot, use muster's command, because etcdutl refuses a directory that is not empty:",
+		s.restoreCommand("SNAPSHOT"),
 		"To start without data, empty "+s.path("")+".")
+}
+
+// refusePutBack refuses a directory member that belongs to the previous node in the subdirectory earlier.
+func (s Start) refusePutBack(earlier string, now memberDir) error {
+	return refuse(fmt.Errorf("%s was put back, but muster doesn't keep its data there: the data from that time was moved to %s",
+		s.path("member"), s.path(earlier)),
+		"To go back to that data, start this member with:", command("--data-dir", s.path(earlier)),
+		"To go on with the current data, run:", s.forgetCommand(now.Content == etcdFiles))
 }
 
 func (s Start) refuseCopy() error {
@@ -124,7 +134,8 @@ func (s Start) refuseCopy() error {
 		"To go back to a copy, replace the whole data directory. To go on with the current data, run:", s.forgetCommand(false))
 }
 
-// forgetCommand returns a command line that removes the record, and perhaps moves etcd's files away.
+// forgetCommand returns a command line that removes the record. If move is set, the command also moves
+// etcd's files away.
 func (s Start) forgetCommand(move bool) string {
 	remove := command("rm", "-f", s.path(recordFile))
 	if !move {
