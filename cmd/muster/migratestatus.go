@@ -48,7 +48,7 @@ func describePhase(st migration.Status) string {
 	case st.Difference != "":
 		return "this copy can't be used; start all members with empty data directories, and migrate again"
 	case st.Phase == migration.MovedBack && st.ReadOnly:
-		return "the data was moved back to etcd; muster refuses writes until `etcdctl alarm disarm`"
+		return "the data was moved back to etcd; muster refuses writes until you run `muster alarm disarm`"
 	}
 	return map[migrationstate.Phase]string{
 		migration.None:           "`muster migrate --from ENDPOINTS` starts a migration",
@@ -59,7 +59,7 @@ func describePhase(st migration.Status) string {
 		migrationstate.Aborted:   "muster is read-only; `muster migrate --from ENDPOINTS` continues",
 		migration.MovedBack:      "the data was moved back to etcd; muster still accepts writes, which don't reach etcd",
 		migration.Stopped: "a move to another cluster has stopped muster's writes; if `muster migrate back` was killed, " +
-			"run it again, or stay with muster by `etcdctl alarm disarm`",
+			"run it again, or run `muster alarm disarm` to stay with muster",
 	}[st.Phase]
 }
 
@@ -81,9 +81,9 @@ func describeAgreement(st migration.Status) string {
 func describeEtcdWrites(st migration.Status) string {
 	switch {
 	case st.Alarm == nil && st.Stopped:
-		return "may refuse writes (alarm CORRUPT) until `etcdctl alarm disarm`"
+		return "may refuse writes (alarm CORRUPT) until you run `etcdctl alarm disarm` against etcd"
 	case st.Alarm != nil && *st.Alarm:
-		return "refuses writes (alarm CORRUPT) until `etcdctl alarm disarm`"
+		return "refuses writes (alarm CORRUPT) until you run `etcdctl alarm disarm` against etcd"
 	case st.Alarm != nil && st.Phase == migrationstate.Finished:
 		return "still takes writes, which no longer reach muster"
 	}

@@ -46,9 +46,9 @@ var fixes = map[wire.RefusalCode]string{
 	wire.RefusedToken:         "start all nodes of the cluster with the same token (--join-token-file)",
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,
-	wire.RefusedRolledBack: "if the original still runs, stop the copy; if the other members have a leader, start {name} with " +
-		emptyAndJoin + ": it takes the place of the old member; if they lack a quorum, as after all members were put back " +
-		"from copies, keep all data directories and follow the steps in `muster help recover`",
+	wire.RefusedRolledBack: "if all members were put back from copies, or the others have no quorum, keep all data directories " +
+		"and re-form the cluster as `muster help recover` describes. If the others have a leader, start {name} with " +
+		emptyAndJoin + ": it replaces the old member. If the original {name} still runs, just stop the copy",
 	wire.RefusedRemoved: "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
 	wire.RefusedProtocol: "run releases on both that have a protocol version in common; to upgrade from an old release, " +
 		"install the releases between them one after the other",

@@ -12,7 +12,7 @@ var (
 		"delete keys and compact, or restart the members one at a time with a larger --quota-backend-bytes; then "+
 			"run `muster alarm disarm`")
 	AlarmNoSpaceCorrupt = reason[func(member string) Reason](event.CodeAlarmNoSpace, "",
-		"follow the advice for the alarm CORRUPT first: it refuses deletes, and etcdctl clears all alarms at once")
+		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](event.CodeAlarmCorrupt,
 		"no member takes writes: {member} holds other data than the others (alarm CORRUPT)",
 		"make sure that all other voters run; then stop {member}, start it under the same name with "+

@@ -26,7 +26,7 @@ func untrusted(t *testing.T, m *member) {
 	if code != exitData {
 		t.Fatalf("%s ended with %d, want %d", m.name, code, exitData)
 	}
-	for _, words := range []string{"epoch", "older image of its disk", "start " + m.name + " with an empty data directory"} {
+	for _, words := range []string{m.name + " runs on", "copy of its data directory", "start " + m.name + " with an empty data directory"} {
 		if !strings.Contains(log, words) {
 			t.Errorf("%s does not say %q", m.name, words)
 		}

@@ -39,7 +39,7 @@ func checkUntrusted(t *testing.T, c *mustertest.Cluster, name string) {
 			t.Errorf("%s ended with %v, want %v", name, err, muster.ErrRolledBack)
 			continue
 		}
-		for _, words := range []string{"older image of its disk", "start n2 with an empty data directory"} {
+		for _, words := range []string{"n2 runs on", "copy of its data directory", "start n2 with an empty data directory"} {
 			if !strings.Contains(err.Error(), words) {
 				t.Errorf("%q does not say %q", err, words)
 			}
@@ -75,8 +75,8 @@ func restored(t *testing.T) {
 	c.Restore("n2", image)
 	c.Start("n2")
 	checkUntrusted(t, c, "n2")
-	if err := c.Member("n2").Err(); !strings.Contains(err.Error(), "its epoch is 2, and its epoch 2 differs from the one that has connected before") {
-		t.Errorf("%q says nothing of epochs", err)
+	if err := c.Member("n2").Err(); !strings.Contains(err.Error(), "has no record of the last start that") {
+		t.Errorf("%q does not name the missing start", err)
 	}
 	propose(t, c.Leader(ctx), "b")
 	c.Wipe("n2")

@@ -146,11 +146,11 @@ func TestJudgeChallenged(t *testing.T) {
 	}
 }
 
-// The words say which epochs, and what can be done.
+// The refusal names both numbers of starts, and its advice says what to do.
 func TestJudgeSays(t *testing.T) {
 	v := view()
 	r := v.CheckPeer(someone("n2", 3, "three"), true)
-	for _, word := range []string{"epoch is 3", "epoch 5", "older image", "copy"} {
+	for _, word := range []string{"n2 runs on an old copy", "3 starts", "has seen 5"} {
 		if !strings.Contains(r.Reason, word) {
 			t.Errorf("%q does not say %q", r.Reason, word)
 		}

@@ -307,8 +307,8 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	if x := eff.LostEntries; x != nil && m.disk.TornLog {
 		m.fail(fmt.Errorf("%w: it ends at index %d, but this member has acknowledged %d", ErrLogIncomplete, x.Last, x.Acked))
 	} else if x != nil {
-		m.endRolledBack(fmt.Sprintf("the leader %s has acknowledgements of this member for entries up to index %d, "+
-			"but its log ends at %d: an older image of its disk is running", m.view.Name(x.Leader), x.Acked, x.Last))
+		m.endRolledBack(fmt.Sprintf("%s runs on an old copy of its data directory: its log ends at index %d, "+
+			"but it has acknowledged entries up to index %d to the leader %s", m.cfg.Self.Name, x.Last, x.Acked, m.view.Name(x.Leader)))
 	}
 	if eff.MembershipChanged {
 		m.setPeers()

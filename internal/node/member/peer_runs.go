@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
@@ -66,21 +67,22 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	if !known || peer.Run() == last.run {
 		return "", ""
 	}
-	var what string
+	var cause string
 	switch m, isMember := v.Membership.Member(id); {
 	case peer.Epoch < last.run.Epoch:
-		what = fmt.Sprintf("its epoch is %d, but it has connected with epoch %d before", peer.Epoch, last.run.Epoch)
+		cause = fmt.Sprintf("an old copy of its data directory: that directory has counted %s, but the cluster has seen %d",
+			event.Count(int(peer.Epoch), "start"), last.run.Epoch)
 	case !peer.Follows(last.run):
-		what = fmt.Sprintf("its epoch is %d, and its epoch %d differs from the one that has connected before", peer.Epoch, last.run.Epoch)
+		cause = "an old copy of its data directory: that directory has no record of the last start that the cluster has seen"
 	case last.copiedBoot != "" && slices.Contains(peer.Boots, last.copiedBoot):
-		what = fmt.Sprintf("its epoch is %d, and it started while an earlier process with that disk was still running", peer.Epoch)
+		cause = "a copy of its data directory: it was started while the original was still running"
 	case isMember && peer.Run().Boot != last.movedBoot && !strings.EqualFold(v.Addr(m), peer.Self.PeerAddr):
 		return wire.RefusedMoving, fmt.Sprintf("its address was %s before; this member is checking whether it has left that address",
 			v.Addr(m))
 	default:
 		return "", ""
 	}
-	return wire.RefusedRolledBack, "an older image of its disk, or a copy, is running: " + what
+	return wire.RefusedRolledBack, peer.Self.Name + " runs on " + cause
 }
 
 // RolledBack returns a refusal if an already connected peer has turned out to use an

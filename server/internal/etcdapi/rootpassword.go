@@ -30,7 +30,7 @@ func (s *Server) EnableAuth(ctx context.Context, log *slog.Logger) {
 			close(s.authEnabled)
 			if errors.Is(s.checkPassword(ctx, auth, rootName, s.cfg.Auth.RootPassword), kv.ErrAuthFailed) {
 				log.Warn("the configured root password has no effect, because authentication is already enabled with another one; " +
-					"change it with `etcdctl user passwd root`")
+					"change it with `muster user passwd root`")
 			}
 			return
 		}

@@ -168,7 +168,7 @@ func TestInterruptedMoveBack(t *testing.T) {
 	muster.put("a=1")
 	back = stopWrites()
 	back.Kill()
-	back.await("etcdctl alarm disarm")
+	back.await("muster alarm disarm")
 	muster.migrate("status").expect(0, "has stopped muster's writes")
 	muster.migrate("back", "--to="+etcd.list(), "--stop-writes").expect(0, "same data at revision 2")
 }

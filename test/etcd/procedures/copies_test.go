@@ -121,7 +121,7 @@ func startRefused(c *cluster, trusted *member, refused ...*member) {
 		m.start()
 	}
 	for _, m := range refused {
-		if code := m.awaitExit(); code != 5 || !strings.Contains(m.LastLines(3), "follow the steps in `muster help recover`") {
+		if code := m.awaitExit(); code != 5 || !strings.Contains(m.LastLines(3), "re-form the cluster as `muster help recover`") {
 			c.Fatalf("%s ended with code %d", m.Name, code)
 		}
 	}

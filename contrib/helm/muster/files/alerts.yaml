@@ -185,7 +185,7 @@ groups:
           description: "{{ $labels.job }} refuses writes because of {{ $labels.code }}."
           runbook: >-
             Run `muster why` to see which member is affected. For NOSPACE, delete keys and compact, or raise
-            --quota-backend-bytes. For CORRUPT, take the steps that the command shows. Then run `etcdctl alarm
+            --quota-backend-bytes. For CORRUPT, take the steps that the command shows. Then run `muster alarm
             disarm`.
 
       - alert: MusterQuotaNearlyReached

@@ -80,12 +80,12 @@ func (b *back) giveUp(ctx context.Context, muster migrationstate.Cluster, err er
 	}
 	switch {
 	case b.stoppedBefore: // that call may have succeeded, so etcd may be in use
-		return fmt.Errorf("%w; an earlier run has stopped muster's writes, and `etcdctl alarm disarm` resumes them", err)
+		return fmt.Errorf("%w; an earlier run has stopped muster's writes, and `muster alarm disarm` resumes them", err)
 	case !b.stopped:
 		return fmt.Errorf("%w; this run has not stopped muster's writes", err)
 	}
 	if rerr := resume(context.WithoutCancel(ctx), muster); rerr != nil {
-		return fmt.Errorf("%w; muster may refuse writes until you run `etcdctl alarm disarm`: %w", err, rerr)
+		return fmt.Errorf("%w; muster may refuse writes until you run `muster alarm disarm`: %w", err, rerr)
 	}
 	return fmt.Errorf("%w; muster takes writes again", err)
 }
@@ -214,7 +214,7 @@ func (b *back) stopWrites(ctx context.Context) error {
 	if b.alarmed {
 		return b.muster.checkStopped(ctx)
 	}
-	b.report("stopping muster's writes; if this command is killed, run it again, or resume them with `etcdctl alarm disarm`")
+	b.report("stopping muster's writes; if this command is killed, run it again, or resume them with `muster alarm disarm`")
 	// Wait for the response, or the request could overtake the one that clears the alarm.
 	err := b.muster.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
 	b.stopped, b.alarmed = true, err == nil

@@ -203,7 +203,8 @@ func (s *session) stopWrites(ctx context.Context) error {
 	if err := cmp.Or(s.apply(ctx, migrationstate.Step{Alarmed: true}), s.checkDeadline(ctx)); err != nil {
 		return err
 	}
-	s.Log.Warn("the migration stops etcd's writes; if muster fails before the switch, `etcdctl alarm disarm` resumes them")
+	s.Log.Warn("the migration stops etcd's writes; if muster fails before the switch, " +
+		"run `etcdctl alarm disarm` against etcd to resume them")
 	// Wait for the response, or the request could overtake the one that clears the alarm.
 	return s.source.setAlarm(context.WithoutCancel(ctx), pb.AlarmRequest_ACTIVATE)
 }

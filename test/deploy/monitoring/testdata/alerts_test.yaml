@@ -378,7 +378,7 @@ tests:
               runbook: >-
                 Run `muster why` to see which member is affected. For NOSPACE, delete keys and compact, or
                 raise --quota-backend-bytes. For CORRUPT, take the steps that the command shows. Then run
-                `etcdctl alarm disarm`.
+                `muster alarm disarm`.
 
   - name: MusterQuotaNearlyReached fires for the affected cluster
     interval: 1m
