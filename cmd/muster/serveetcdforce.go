@@ -26,8 +26,9 @@ import (
 // forcedFile exists in the data directory if the last start had --force-new-cluster.
 const forcedFile = "force-new-cluster"
 
-// peerProbeTimeout limits each step of a request to the peer port of another member.
-const peerProbeTimeout = 2 * time.Second
+// peerProbeTimeout limits each step of a request to the peer port of another member. It is long, because
+// a busy member that is taken for dead would let --force-new-cluster split the cluster.
+const peerProbeTimeout = 5 * time.Second
 
 // forceNewCluster carries out etcd's flag --force-new-cluster before the node starts, and returns a
 // warning for the log, or "". force is the value of the flag.

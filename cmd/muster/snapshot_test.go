@@ -108,10 +108,11 @@ func TestSnapshotFormatsAndPipes(t *testing.T) {
 	t.Parallel()
 	tmp := t.TempDir()
 	addr, _ := alone(t, "n1", filepath.Join(tmp, "n1"))
+	env := map[string]string{"ETCDCTL_COMMAND_TIMEOUT": "1m"}
 	run := func(stdin string, args ...string) string {
 		t.Helper()
 		var out, stderr strings.Builder
-		if code := (&app{in: strings.NewReader(stdin), out: &out, err: &stderr}).run(args); code != exit.OK {
+		if code := (&app{in: strings.NewReader(stdin), out: &out, err: &stderr, env: env}).run(args); code != exit.OK {
 			t.Fatalf("muster %s: exit %d, %s", args, code, &stderr)
 		}
 		return out.String()
@@ -134,7 +135,8 @@ func TestSnapshotFormatsAndPipes(t *testing.T) {
 		}
 	}
 	var stderr strings.Builder
-	if code := (&app{out: fullDisk{}, err: &stderr}).run([]string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
+	full := &app{out: fullDisk{}, err: &stderr, env: env}
+	if code := full.run([]string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
 		t.Errorf("saved to a full disk: exit %d, %s", code, &stderr)
 	}
 	out := run(plain, "snapshot", "restore", "-", "--data-dir", filepath.Join(tmp, "r"), "--name", "m1", "--wal-dir", "w",

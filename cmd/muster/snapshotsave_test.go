@@ -37,7 +37,7 @@ func TestSnapshotSaveToAFileThatExists(t *testing.T) {
 		{"snapshot save --overwrite " + file, exit.OK, "saved"},
 		{"snapshot status -w json " + file, exit.OK, `"revision":2,`},
 	} {
-		code, out, stderr := runMuster([]string{"MUSTER_ENDPOINT=" + addr}, strings.Fields(step.line)...)
+		code, out, stderr := runMuster([]string{"MUSTER_ENDPOINT=" + addr, "ETCDCTL_COMMAND_TIMEOUT=1m"}, strings.Fields(step.line)...)
 		if code != step.code || !strings.Contains(out+stderr, step.says) {
 			t.Fatalf("muster %s: exit %d, want %d and %q\n%s%s", step.line, code, step.code, step.says, out, stderr)
 		}

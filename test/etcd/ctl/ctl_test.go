@@ -82,7 +82,7 @@ func newSubject(t *testing.T, ctl string, kind system.Kind) *subject {
 func (s *subject) run(line string) (string, int) {
 	line, endless := strings.CutPrefix(line, "!")
 	command, input, _ := strings.Cut(line, "|")
-	args := []string{"--endpoints=" + s.scheme + s.member.Client, "--command-timeout=10s"}
+	args := []string{"--endpoints=" + s.scheme + s.member.Client, "--dial-timeout=10s", "--command-timeout=10s"}
 	for _, a := range strings.Fields(command) {
 		for name, value := range s.named {
 			a = strings.ReplaceAll(a, name, value)

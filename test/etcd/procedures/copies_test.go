@@ -60,13 +60,26 @@ func copiesOfOneMoment(c *cluster) {
 
 // copyInTurn stops, copies and starts each of the given members, after a write through it.
 func copyInTurn(members ...*member) {
-	for _, m := range members {
+	for i, m := range members {
 		m.put("key", "before the copy of "+m.Name)
+		m.awaitRestarts(i)
 		m.stop()
 		m.copyDir()
 		m.c.startAll(m)
 		m.c.expectCluster(m.c.members...)
 	}
+}
+
+// awaitRestarts waits until m has recorded on its disk that n other members have been started a second time.
+func (m *member) awaitRestarts(n int) {
+	m.c.Helper()
+	m.c.await(fmt.Sprintf("%s has recorded %d restarts", m.Name, n), func() error {
+		peers, err := os.ReadFile(filepath.Join(m.Dir, "peers"))
+		if len(regexp.MustCompile(`"epoch": ?2`).FindAll(peers, -1)) < n {
+			return fmt.Errorf("it has recorded %s: %v", peers, err)
+		}
+		return nil
+	}, m)
 }
 
 // copiesInTurn makes the last copy know later runs of the other two members, which it then refuses.
@@ -96,13 +109,7 @@ func newestIsRefused(c *cluster) {
 	m1.stop()
 	m2.start("--election-timeout=50000")
 	m3.start("--election-timeout=50000")
-	c.await("m3 has recorded the second run of m2", func() error {
-		peers, err := os.ReadFile(filepath.Join(m3.Dir, "peers"))
-		if len(regexp.MustCompile(`"epoch": ?2`).FindAll(peers, -1)) < 2 { // m1 has had its second run too
-			return fmt.Errorf("it has recorded %s: %v", peers, err)
-		}
-		return nil
-	})
+	m3.awaitRestarts(2) // of m1 and m2
 	m2.Kill()
 	m3.Kill()
 	m3.copyDir()
@@ -113,14 +120,13 @@ func newestIsRefused(c *cluster) {
 	followRecovery(c, "newest")
 }
 
-// startRefused starts all members, and checks that the refused ones end with advice for this case.
+// startRefused starts all members, and checks that the refused ones end with advice for this case. They
+// run one at a time, because otherwise one could refuse the other before the trusted member has met it.
 func startRefused(c *cluster, trusted *member, refused ...*member) {
 	c.Helper()
 	trusted.start()
 	for _, m := range refused {
 		m.start()
-	}
-	for _, m := range refused {
 		if code := m.awaitExit(); code != 5 || !strings.Contains(m.LastLines(3), "re-form the cluster as `muster help recover`") {
 			c.Fatalf("%s ended with code %d", m.Name, code)
 		}

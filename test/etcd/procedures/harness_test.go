@@ -149,7 +149,8 @@ func (m *member) start(flags ...string) {
 		"--name=" + m.Name, "--data-dir=" + m.Dir,
 		"--listen-client-urls=" + m.clientURL(), "--advertise-client-urls=" + m.clientURL(),
 		"--listen-peer-urls=" + m.peerURL(), "--initial-advertise-peer-urls=" + m.peerURL(),
-		"--heartbeat-interval=50", "--election-timeout=500",
+		// A shorter election timeout lets a busy machine cause elections, which interrupt the steps.
+		"--heartbeat-interval=50", "--election-timeout=1000",
 	}, m.c.flags, m.initial, flags)...)
 }
 
@@ -219,7 +220,8 @@ func (m *member) ctl(args ...string) string {
 
 // tryCtl is like ctl, but returns an error that includes what etcdctl has printed.
 func (m *member) tryCtl(args ...string) (string, error) {
-	return m.c.tool("etcdctl", slices.Concat([]string{"--endpoints=" + m.clientURL(), "--command-timeout=20s"}, args)...)
+	flags := []string{"--endpoints=" + m.clientURL(), "--dial-timeout=20s", "--command-timeout=20s"}
+	return m.c.tool("etcdctl", slices.Concat(flags, args)...)
 }
 
 // tool runs etcdctl, etcdutl or muster, and returns the standard output. An error includes

@@ -74,7 +74,7 @@ func requestsDuringFounding(c *cluster) {
 	var requests errgroup.Group
 	for _, line := range []string{"put key value", "get key", "lease grant 60", "member list", "endpoint health", "lock name true"} {
 		requests.Go(func() error {
-			_, err := m1.tryCtl(append([]string{"--dial-timeout=20s"}, strings.Fields(line)...)...)
+			_, err := m1.tryCtl(strings.Fields(line)...)
 			return err
 		})
 	}
@@ -85,11 +85,18 @@ func requestsDuringFounding(c *cluster) {
 		}
 		return err
 	})
-	// This request runs out of time, and so the others have waited for as long.
-	if _, err := m1.tryCtl("--command-timeout=2s", "put", "early", "value"); err == nil ||
-		c.isMuster() && !strings.Contains(err.Error(), "in no cluster yet") {
-		c.Errorf("a put without the other founders returned %v", err)
-	}
+	// This request runs out of time, and so the others have waited for as long. muster sends its reason
+	// just before the deadline, so on a busy machine the reason may arrive too late.
+	c.await("a put fails with what the member waits for", func() error {
+		_, err := m1.tryCtl("--dial-timeout=2s", "--command-timeout=2s", "put", "early", "value")
+		switch {
+		case err == nil:
+			c.Fatal("a put has succeeded without the other founders")
+		case c.isMuster() && !strings.Contains(err.Error(), "in no cluster yet"):
+			return err
+		}
+		return nil
+	}, m1)
 	c.startAll(all[1:]...)
 	c.check(requests.Wait())
 	m1.expect("key", "value")

@@ -78,7 +78,7 @@ func TestSettings(t *testing.T) {
 			m.awaitReady()
 			m.ctl("put", "key", "value")
 			_, err := c.tool("etcdctl", "--endpoints=https://"+m.Client,
-				"--insecure-skip-tls-verify", "--command-timeout=20s", "get", "key")
+				"--insecure-skip-tls-verify", "--dial-timeout=20s", "--command-timeout=20s", "get", "key")
 			c.check(err)
 		}},
 		{name: "Unix sockets between members", steps: func(c *cluster) {
@@ -113,7 +113,7 @@ func TestSettings(t *testing.T) {
 					return err
 				})
 			})
-		}, flags: []string{"--max-request-bytes=33554432", "--heartbeat-interval=100", "--election-timeout=1000"}},
+		}, flags: []string{"--max-request-bytes=33554432", "--heartbeat-interval=100"}},
 	})
 }
 

@@ -249,13 +249,28 @@ func (c *cluster) expectCluster(all ...*member) {
 	}
 }
 
-// moveLeader runs `etcdctl move-leader` once on the leader m, and checks the result.
+// moveLeader runs `etcdctl move-leader` on the leader m, and checks that the member to leads afterwards.
+// The first attempt must succeed, unless an unrelated election interferes. The command is then repeated
+// on the new leader.
 func (m *member) moveLeader(to *member) {
 	m.c.Helper()
-	m.ctl("move-leader", m.idOf(to))
-	if leader := m.c.leader(m, to); leader != to {
-		m.c.Fatalf("%s leads, want %s", leader.Name, to.Name)
-	}
+	id := m.idOf(to)
+	m.c.await(to.Name+" leads", func() error {
+		before := m.status()
+		_, err := m.tryCtl("move-leader", id)
+		leader := m.c.leader(slices.DeleteFunc(slices.Clone(m.c.members), func(m *member) bool { return !m.Running() })...)
+		elections := leader.status().RaftTerm - before.RaftTerm
+		switch undisturbed := before.Leader == before.Header.MemberId; {
+		case err == nil && leader == to:
+			return nil
+		case err != nil && undisturbed && elections == 0:
+			m.c.Fatal(err)
+		case err == nil && undisturbed && elections <= 1:
+			m.c.Fatalf("%s leads, want %s", leader.Name, to.Name)
+		}
+		m = leader
+		return fmt.Errorf("%s has won an election; the command returned %v", leader.Name, err)
+	})
 }
 
 // removeSelf removes m through its own endpoint, and waits until it ends. etcd may stop before it responds.
