@@ -59,7 +59,7 @@ continues with the same cluster.`,
 // runInDemo runs a command that was typed in the demo. The environment is not passed on: its
 // endpoints and credentials are for another cluster.
 func runInDemo(ctx context.Context, out io.Writer, args []string) {
-	a := &app{in: strings.NewReader("-"), out: out, err: out} // so that the value - stands for itself
+	a := &app{in: strings.NewReader("-"), out: out, err: out} // `put KEY -` reads this input, and so stores a dash
 	root := a.rootCommand()
 	root.SetArgs(args)
 	if err := root.ExecuteContext(ctx); err != nil {

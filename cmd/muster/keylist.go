@@ -65,7 +65,7 @@ func newGetAnswer(resp *pb.RangeResponse) getAnswer {
 // keyList prints the parts of a range as they arrive, and keeps none of them.
 type keyList struct {
 	*session
-	notes io.Writer // for what is not part of the list
+	notes io.Writer // for remarks, such as that the list is incomplete
 
 	keysOnly, countOnly, valuesOnly bool
 
@@ -78,7 +78,7 @@ type keyList struct {
 func (l *keyList) add(part *pb.RangeResponse, last bool) error {
 	w := bufio.NewWriter(l.output)
 	switch {
-	case l.style == protobufStyle: // messages that follow each other are read as one
+	case l.style == protobufStyle: // a protobuf decoder merges concatenated messages
 		writeProtobuf(w, part)
 	case l.style == jsonStyle:
 		l.writeEtcdJSON(w, part, last)
@@ -104,7 +104,7 @@ func (l *keyList) add(part *pb.RangeResponse, last bool) error {
 	return w.Flush()
 }
 
-// noteEnd says so if the table is empty or incomplete.
+// noteEnd prints a remark if the table is empty or incomplete.
 func (l *keyList) noteEnd(part *pb.RangeResponse, last bool) {
 	if last && l.printed == 0 {
 		fmt.Fprintln(l.notes, "no such key")

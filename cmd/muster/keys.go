@@ -18,7 +18,7 @@ import (
 // putAnswer is the JSON output of put.
 type putAnswer struct {
 	Revision int64     `json:"revision"`
-	Lease    int64     `json:"lease,omitempty"` // the one that --ttl has granted
+	Lease    int64     `json:"lease,omitempty"` // ID of the lease that was granted for --ttl
 	Previous *keyValue `json:"prev_kv,omitempty"`
 }
 
@@ -74,7 +74,7 @@ func (s *session) put(ctx context.Context, req *pb.PutRequest, ttl int64) error 
 	resp, err := pb.NewKVClient(s.etcd).Put(ctx, req)
 	if err != nil {
 		if granted != nil && exit.CodeOf(err) == exit.Failed && !client.Temporary(err) {
-			_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: req.Lease}) // otherwise it expires
+			_, _ = leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: req.Lease}) // or else the lease expires
 		}
 		return err
 	}

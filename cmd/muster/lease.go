@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// The JSON output about leases has the fields of etcdctl, which are not those of the messages.
+// These types are the JSON that etcdctl prints about leases. Their fields differ from those of the API.
 type (
 	renewalJSON struct {
 		*pb.ResponseHeader

@@ -77,10 +77,10 @@ func (a *app) revokePermissionCommand() *cobra.Command {
 	return cmd
 }
 
-// showRole prints the permissions of a role. The text begins with before.
+// showRole prints the permissions of a role. The argument before is printed first.
 func (s *session) showRole(ctx context.Context, role, before string) error {
 	resp, err := s.auth().RoleGet(ctx, &pb.AuthRoleGetRequest{Role: role})
-	if role == "root" && before != "" && errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // it can be granted without being added
+	if role == "root" && before != "" && errors.Is(err, rpctypes.ErrGRPCRoleNotFound) { // root can be granted without `role add`
 		resp, err = &pb.AuthRoleGetResponse{}, nil
 	}
 	if err != nil {

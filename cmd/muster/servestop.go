@@ -57,7 +57,7 @@ func (a *app) stopSignals(late func()) (signals <-chan struct{}, ignore func()) 
 	return out, func() { signal.Stop(in); close(done) }
 }
 
-// errSignal is the result of a step of the start during which a signal arrived.
+// errSignal means that a signal arrived while the node was being started.
 var errSignal = errors.New("stopped by a signal")
 
 // cancelOnSignal calls run with a context that a signal cancels, and waits for run to return. After

@@ -20,7 +20,7 @@ type session struct {
 	style style        // of --write-out
 	hex   bool         // print keys and values in hexadecimal
 	etcd  *client.Conn // set by apiCommand
-	local bool         // the command uses no member after all, so none is asked to explain an error
+	local bool         // the command doesn't contact the cluster, so errors are printed without `muster why`
 }
 
 // clientCommand adds the flags for connecting to a member to cmd, and makes cmd call
@@ -29,8 +29,8 @@ func (a *app) clientCommand(cmd *cobra.Command, run func(ctx context.Context, s 
 	return a.commandWith(client.New(cmd.Flags()), cmd, run)
 }
 
-// needsServer wraps the function of a command that a program which embeds only the library can't serve, so
-// that its error says so.
+// needsServer wraps the function of a command that needs the muster server. If the endpoint belongs to a
+// program that embeds only the library, the error explains that.
 func needsServer(run func(context.Context, *session, []string) error) func(context.Context, *session, []string) error {
 	return func(ctx context.Context, s *session, args []string) error {
 		err := run(ctx, s, args)

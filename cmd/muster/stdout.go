@@ -32,7 +32,7 @@ func (o *checkedOutput) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// check returns the error with which a command ends that has returned err.
+// check returns err, the error of a command, combined with the error of a failed write if there was one.
 func (o *checkedOutput) check(err error) error {
 	failure := context.Cause(o.ctx)
 	if failure == nil {

@@ -19,7 +19,8 @@ import (
 
 func (s *session) auth() pb.AuthClient { return pb.NewAuthClient(s.etcd) }
 
-// smallCommand returns a command of etcd's API that takes the arguments in use. Those in brackets are optional.
+// smallCommand returns a command that uses etcd's API. It takes the arguments that the usage line use
+// names; those in brackets are optional.
 func (a *app) smallCommand(use, short string, run func(context.Context, *session, []string) error) *cobra.Command {
 	most := strings.Count(use, " ")
 	return a.apiCommand(&cobra.Command{Use: use, Short: short, Args: wantArgs(most-strings.Count(use, " ["), most)}, run)

@@ -104,8 +104,9 @@ func (v *view) promotionBlocker(m MemberState) string {
 	return ""
 }
 
-// votesAtOnce reports whether the learner m need not prove stable. Where all members vote,
-// an operator who has added a voter or promoted a learner relies on its vote in the next step.
+// votesAtOnce reports whether the learner m may be promoted without first being stable for some
+// time. With [Policy.AllVote], an operator who has added a voter or promoted a learner relies on
+// that member's vote in the next step.
 func (v *view) votesAtOnce(m MemberState) bool {
 	return v.policy.AllVote && m.Member.Wanted == cluster.Voter
 }

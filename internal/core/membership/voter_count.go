@@ -21,8 +21,8 @@ func (v *view) promoteMissing() (Change, Why) {
 	})
 }
 
-// promoteLast promotes the one standby that an odd number of voters leaves, if all members
-// are to vote. A single voter gets no second one, because keepsQuorum forbids that.
+// promoteLast promotes the last standby if [Policy.AllVote] is set, although the number of voters
+// then becomes even. It never goes from one voter to two, because keepsQuorum forbids that.
 func (v *view) promoteLast() (Change, Why) {
 	if !v.policy.AllVote || len(v.standbys) == 0 || !keepsQuorum(v.voters, 1) {
 		return Change{}, nil
@@ -47,7 +47,7 @@ func (v *view) maxVoters() int {
 // The target falls when a member is removed, but that doesn't make another voter surplus:
 // without it, writes would be stored on fewer disks than before. Only in a cluster that was
 // founded with an even number does a voter become a standby. Two voters always stay two.
-// A voter that an operator has asked for shows that the number is not the founders' any more.
+// Once an operator has added or promoted a voter, an even number counts as intended.
 func (v *view) hasSurplus() bool {
 	if len(v.voters) <= max(2, v.target) || v.policy.AllVote {
 		return false

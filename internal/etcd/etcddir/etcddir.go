@@ -95,7 +95,7 @@ func (d *Dir) Close() error {
 // database lists. That list may include former members: etcd 3.4 doesn't maintain it.
 func (d *Dir) readDatabase() (members map[uint64]Member, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() { // bbolt trusts the offsets in a file
+	defer func() { // bbolt panics if a damaged file has wrong offsets
 		if cause := recover(); cause != nil {
 			err = etcdsnap.Damaged("%s can't be read: %v", Database(d.path), cause)
 		}

@@ -60,7 +60,8 @@ func (d *Dir) Extract(ctx context.Context, dir string, opt kv.FoundingOptions) (
 	if image.Index, err = kv.PrepareFounding(vfs.Default, dir, opt); err != nil {
 		return image, err
 	}
-	// The databases of two members differ even if they were restored from one snapshot.
+	// Source can't be a hash of the file, which differs between members even if they were restored from
+	// one snapshot.
 	err = kv.EditImage(vfs.Default, dir, func(s *kv.Store, _ uint64) error {
 		sum, revision, err := s.Hash(ctx)
 		image.Revision, image.Source = revision, fmt.Sprintf("etcd %d %08x", revision, sum)
@@ -108,7 +109,8 @@ func (d *Dir) mayHaveExecuted(s *kv.Store, r request, refusal error) bool {
 	return false
 }
 
-// checkKeys checks the permissions for an operation of a transaction that every release checks.
+// checkKeys checks the caller's permissions for one operation of a transaction. It makes only the checks
+// that every release of etcd makes.
 func checkKeys(auth *kv.Auth, c kv.Caller, op *pb.RequestOp) error {
 	switch op := op.GetRequest().(type) {
 	case *pb.RequestOp_RequestRange:

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// raftLog is the part of the log that the database doesn't make obsolete.
+// raftLog holds the parts of etcd's log that are needed in addition to the database.
 type raftLog struct {
 	applied uint64 // see Dir.applied
 

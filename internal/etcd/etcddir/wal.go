@@ -57,7 +57,7 @@ func sameFile(a, b string) bool {
 }
 
 // readSegments calls visit for each record of the files. Like etcd, it ignores a record at the
-// end of the last file that was written only in part: nobody was told that it is durable.
+// end of the last file that was written only in part, because etcd can't have acknowledged it.
 func readSegments(paths []string, visit func(*walpb.Record) error) (err error) {
 	var crc uint32
 	for i, path := range paths {
@@ -86,7 +86,7 @@ func readSegment(path string, crc uint32, visit func(*walpb.Record) error) (uint
 		var record walpb.Record
 		switch err := decoder.Decode(&record); {
 		case err == io.EOF && decoder.LastOffset() == 0:
-			return 0, errors.New("the file has no records") // etcd writes the first ones before it names the file
+			return 0, errors.New("the file has no records") // etcd gives a file its final name only after it has records
 		case err == io.EOF:
 			return decoder.LastCRC(), nil
 		case err != nil:

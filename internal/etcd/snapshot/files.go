@@ -20,7 +20,7 @@ const syncBytes = 32 << 20
 // exceeds its expected size, fileWriter fails before the disk is full.
 type fileWriter struct {
 	file     *os.File
-	expected int64 // bytes to come for which the free space was checked
+	expected int64 // number of further bytes for which the free space has been checked
 	unsynced int
 }
 
@@ -47,7 +47,7 @@ func (w *fileWriter) Write(b []byte) (int, error) {
 // descriptors is the directory through which Linux lets a process open its files again.
 const descriptors = "/proc/self/fd"
 
-// tempFile is a temporary file. On Linux it is in no directory, so that even a killed process
+// tempFile is a temporary file. On Linux it is unlinked at once, so that even a killed process
 // doesn't leave a copy of the cluster's data behind.
 type tempFile struct {
 	fileWriter
@@ -97,7 +97,7 @@ func tempError(err error) error {
 // TMPDIR, it is on the disk of dir: /tmp is often small or in memory, and read-only in containers.
 func tempDirFor(dir string) string {
 	if _, err := os.Stat(descriptors); err != nil || os.Getenv("TMPDIR") != "" {
-		return os.TempDir() // without descriptors, the file would be visible in dir, which must be empty
+		return os.TempDir() // on this system, the temporary file would be visible in dir
 	}
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {

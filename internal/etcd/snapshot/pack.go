@@ -19,7 +19,7 @@ type packing struct {
 	entry       string // name of the snapshot in the archive
 }
 
-// extensions maps the extensions of file names to what they promise.
+// extensions maps the extensions of file names to the formats that they stand for.
 var extensions = map[string]packing{
 	".gz":   {compression: formatGzip},
 	".gzip": {compression: formatGzip},
@@ -31,7 +31,7 @@ var extensions = map[string]packing{
 	".zip":  {archive: formatZip},
 }
 
-// packingOf returns the packing that the name of a file promises.
+// packingOf returns the packing that the extension of a file name stands for.
 func packingOf(name string) packing {
 	cut := func() packing {
 		ext := filepath.Ext(name)

@@ -67,7 +67,7 @@ func SaveAs(ctx context.Context, s Store, path, name string, progress func(perce
 	})
 }
 
-// sumReader reads the checksum of what was written to its hash before the first Read.
+// sumReader is a reader of the checksum of a hash. It computes the checksum at the first Read.
 type sumReader struct {
 	hash hash.Hash
 	sum  *bytes.Reader

@@ -51,7 +51,7 @@ func detect(start []byte) format {
 	}
 	_, notTar := tar.NewReader(bytes.NewReader(start)).Next() // the oldest headers have only a checksum
 	switch {
-	case notTar == nil, has(257, "ustar\x0000"), has(257, "ustar  \x00"): // first, because a header begins with any name
+	case notTar == nil, has(257, "ustar\x0000"), has(257, "ustar  \x00"): // before the others: a tar file may begin with any bytes
 		return formatTar
 	case etcdsnap.Detect(start), backup.Detect(start):
 		return formatSnapshot
@@ -70,7 +70,7 @@ func detect(start []byte) format {
 }
 
 // unpack calls use with the one snapshot in r, which may be compressed, in an archive, or both.
-// The size is a lower bound. unpack reads an archive to its end, because a second snapshot may
+// The size that use receives is a lower bound. unpack reads an archive to its end, because a second snapshot may
 // follow, and the result of use counts only if unpack returns nil.
 func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.Reader, size int64) error) error {
 	s := &search{ctx: ctx, opt: opt, use: use}
@@ -80,7 +80,7 @@ func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.
 	source := &errorRecorder{r: contextReader{ctx, r}}
 	err := s.walk(item{Reader: source, file: reopenable(r)})
 	switch {
-	case source.err != nil, ctx.Err() != nil: // a decoder may have taken that for damage
+	case source.err != nil, ctx.Err() != nil: // a decoder may have reported this error as damage
 		return cmp.Or(source.err, ctx.Err())
 	case err != nil:
 		return err
@@ -238,8 +238,8 @@ func (s *search) walkZip(it item) (err error) {
 	return nil
 }
 
-// walkEntry looks for snapshots in one file of an archive. A file that is too damaged to tell
-// is an error: it may be the snapshot that the user wants.
+// walkEntry looks for snapshots in one file of an archive. A file whose format can't be read
+// is an error, because it may be the snapshot that the user wants.
 func (s *search) walkEntry(archive item, f format, name string, size int64, open func() (io.ReadCloser, error)) error {
 	name = entryName(archive.name, name)
 	if size <= 0 || s.opt.Entry != "" && !strings.HasPrefix(s.opt.Entry+"/", name+"/") {

@@ -68,7 +68,7 @@ func (s *Server) toGRPC(err error) error {
 	return st.Err()
 }
 
-// refusedInWords returns a refusal with muster's own message.
+// refusedInWords returns the gRPC error for a refusal, with muster's message instead of one of etcd's.
 func refusedInWords(err error) error {
 	return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
 }

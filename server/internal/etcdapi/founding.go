@@ -20,7 +20,8 @@ const (
 	heldOverhead = 16 << 10
 	// foundingPoll is the interval at which a waiting request checks whether this node is a member.
 	foundingPoll = 25 * time.Millisecond
-	// maxResponseTime is the most time that is kept for the response before the client's deadline.
+	// maxResponseTime limits how long before the client's deadline a waiting request is released, so that
+	// its response arrives in time.
 	maxResponseTime = 250 * time.Millisecond
 )
 
@@ -98,7 +99,8 @@ func (s *Server) withHoldDeadline(ctx context.Context, method string) (context.C
 	return context.WithCancel(ctx)
 }
 
-// clusterExists reports whether a reason of a node that is no member shows that its cluster has been founded.
+// clusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has
+// been founded.
 func clusterExists(r event.Reason) bool {
 	switch r.Code {
 	case event.CodeJoinPending, event.CodeJoinRefused, event.CodeNotApproved, event.CodeRateLimited, event.CodeRolledBack,

@@ -89,7 +89,7 @@ func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReq
 		return nil, err
 	}
 	if m, running := s.cfg.Node.Status().Known(cluster.NodeID(r.ID)); running {
-		// A member has one address. Of several, it keeps the one that it has.
+		// A member has only one peer address. If the request lists several, prefer the current one.
 		i := max(0, slices.IndexFunc(urls, func(u string) bool { return strings.HasSuffix(u, "://"+m.PeerAddr) }))
 		urls = urls[i : i+1]
 	}
@@ -121,9 +121,9 @@ func (s *clusterService) MemberPromote(ctx context.Context, r *pb.MemberPromoteR
 	return &pb.MemberPromoteResponse{Header: s.headerWithoutRevision(), Members: all}, nil
 }
 
-// retryRefused calls change until it is not refused with a code that is temporary, for at most two
-// election timeouts. A leader needs about that long to see that a new member is ready to vote.
-// etcd doesn't, so scripts make the next change as soon as the new member serves.
+// retryRefused calls change, and retries it after a temporary refusal, for at most two election
+// timeouts. A leader needs about that long to see that a new member is ready to vote. etcd has no
+// such delay, so scripts make the next change as soon as the new member serves.
 func (s *Server) retryRefused(ctx context.Context, change func() error, temporary func(code string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
 	defer cancel()

@@ -143,7 +143,7 @@ func (w *callWriter) Write(b []byte) (int, error) {
 	return len(b), err
 }
 
-// writeLarge writes the large message for which the empty message in b stands.
+// writeLarge writes a large message. b has the JSON of the empty message that was sent in its place.
 func (w *callWriter) writeLarge(b []byte) error {
 	m := <-w.call.large
 	m.stop()

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// headStart is the time for which an endpoint is probed before the next one is probed too.
+	// headStart is the delay between the start of one endpoint's probe and that of the next.
 	headStart = 100 * time.Millisecond
-	// maxQuorumWait is how long choose waits for a member with a quorum while another one responds.
+	// maxQuorumWait is how long choose waits for a member with a quorum before it takes any that responds.
 	maxQuorumWait = 2 * time.Second
 )
 
@@ -27,12 +27,12 @@ type fitness int
 
 const (
 	unreachable fitness = iota // also if the probe has no result yet
-	connects                   // it may serve only gRPC
+	connects                   // accepts connections but doesn't respond over HTTP, so it may serve only gRPC
 	responds
 	hasQuorum
 )
 
-// probeResult is a result of the probe of the endpoint with an index.
+// probeResult is an intermediate or final result of the probe of endpoints[index].
 type probeResult struct {
 	index   int
 	fitness fitness
@@ -101,7 +101,7 @@ func (c *Client) probe(ctx context.Context, endpoint string, responded func()) (
 			return responds, nil
 		}
 	}
-	// A member knows its leader for some time after the leader has stopped. Only a read shows a quorum.
+	// A member still reports a leader for some time after that leader has stopped. Only a read shows a quorum.
 	req, reqErr := http.NewRequestWithContext(ctx, http.MethodGet, cluster.URL(endpoint)+"/readyz/linearizable_read", nil)
 	if reqErr != nil {
 		return unreachable, reqErr

@@ -38,7 +38,7 @@ type Conn struct {
 	Warn func(error)
 
 	client    *Client
-	endpoints []string // one that has failed is moved to the end
+	endpoints []string // an endpoint that has failed is moved to the end
 	silence   time.Duration
 	endpoint  string
 	member    *grpc.ClientConn // to endpoint, or nil
@@ -109,7 +109,7 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 		err := c.connect(ctx)
 		sent := err == nil
 		if sent && write {
-			err = send(ctx) // it is not given up early, because it can't be repeated
+			err = send(ctx) // a write can't be repeated, so wait for the response even if the member is silent
 		} else if sent {
 			err = c.whileAlive(ctx, send)
 		}
@@ -162,7 +162,7 @@ func (c *Conn) endError(ctx context.Context, last error) error {
 	return &timeoutError{c.client.timeout, last}
 }
 
-// connectError is an error that has occurred before there was a connection.
+// connectError reports that no connection could be made, so the request was not sent.
 type connectError struct{ error }
 
 func (e connectError) Unwrap() error { return e.error }
@@ -179,7 +179,7 @@ func (c *Conn) connect(ctx context.Context) (err error) {
 		return nil
 	}
 	limited := ctx
-	if len(c.endpoints) > 1 { // begin again in time, because a member that was down may be back
+	if len(c.endpoints) > 1 { // leave time for another round, because a member that was down may be back
 		var cancel context.CancelFunc
 		limited, cancel = context.WithTimeout(ctx, max(c.client.timeout/2, time.Second))
 		defer cancel()
@@ -205,7 +205,7 @@ func (c *Conn) connect(ctx context.Context) (err error) {
 	return err
 }
 
-// leaveMember closes the connection, and lets the other endpoints come first.
+// leaveMember closes the connection, and moves its endpoint to the end of the list.
 func (c *Conn) leaveMember() {
 	c.Close()
 	if i := slices.Index(c.endpoints, c.endpoint); i >= 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 )
 
-// etcdctlFlags are the global flags of etcdctl that muster has no name of its own for.
+// etcdctlFlags are the global flags of etcdctl that are not just other names for flags of muster.
 type etcdctlFlags struct {
 	dialTimeout       time.Duration
 	insecureTransport bool
@@ -60,7 +60,7 @@ func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
 		f, value := flags.Lookup(name), env[variable]
 		switch {
 		case f == nil || value == "" || given(f):
-		case name == "password" && given(user) && strings.Contains(user.Value.String(), ":"): // it is another user's
+		case name == "password" && given(user) && strings.Contains(user.Value.String(), ":"): // --user has its own password
 		case name == "write-out" && flags.Changed("output"):
 		default:
 			if err := config.SetFromVariable(f, variable, value); err != nil {
@@ -68,7 +68,7 @@ func (e *etcdctlFlags) load(flags *pflag.FlagSet, env map[string]string) error {
 			}
 		}
 	}
-	// The default endpoint may belong to another cluster than the one that DNS names.
+	// If the flag were ignored, the command would go to the default endpoint, which may belong to another cluster.
 	if e.discoverySRV != "" && !given(flags.Lookup("endpoint")) && env["ETCDCTL_ENDPOINTS"] == "" {
 		return exit.Usagef("--discovery-srv and ETCDCTL_DISCOVERY_SRV are not supported; name the members with --endpoints")
 	}

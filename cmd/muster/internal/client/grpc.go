@@ -94,8 +94,8 @@ func unknownOutcome(cause error) error {
 	}
 }
 
-// Cause returns why the outcome of a write is unknown. It is for a write whose outcome doesn't matter to the
-// user. Other errors are returned unchanged.
+// Cause removes the "outcome is unknown" wrapper from the error of a write, and returns other errors
+// unchanged. Use it if the user doesn't need to know whether the write was applied.
 func Cause(err error) error {
 	if e, ok := errors.AsType[*exit.Error](err); ok && e.Code == exit.Unknown {
 		return errors.Unwrap(e.Err)

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/wait"
 )
 
-// stream is like retry for a read that may take any time. It ends when the timer fires, which runs for
-// --timeout at first. The function receive stops and resets the timer, and leaves it running when it fails.
+// stream is like retry for a read of unlimited duration. It passes receive a timer that is set to --timeout, and
+// gives up when the timer fires. receive may stop or reset the timer, but must leave it running when it fails.
 func (c *Conn) stream(ctx context.Context, req any, receive func(context.Context, *time.Timer) error) error {
 	ctx, cancel := context.WithCancelCause(requireLeader(ctx, req))
 	defer cancel(nil)
@@ -29,7 +29,7 @@ func (c *Conn) stream(ctx context.Context, req any, receive func(context.Context
 	return c.retry(ctx, false, func(ctx context.Context) error { return receive(ctx, timer) })
 }
 
-// persist is like stream, but once started is true, it doesn't give up for lack of a member.
+// persist is like stream, but once *started is true, it keeps retrying while no member can serve the request.
 func (c *Conn) persist(ctx context.Context, started *bool, receive func(context.Context, *time.Timer) error) error {
 	for {
 		err := c.stream(ctx, nil, receive)
@@ -63,7 +63,8 @@ func (c *Conn) Range(ctx context.Context, req *pb.RangeRequest, handle func(part
 	if len(req.GetRangeEnd()) == 0 || req.GetCountOnly() {
 		return whole(req)
 	}
-	// A stream names its revision only at its end, which is too late to continue on another member.
+	// RangeStream reports its revision only in its last message. A broken stream can be continued on another
+	// member only if the revision is known from the start.
 	total, err := pb.NewKVClient(c).Range(ctx, &pb.RangeRequest{
 		Key: req.Key, RangeEnd: req.RangeEnd, Revision: req.Revision, Serializable: req.Serializable, CountOnly: true,
 	})
@@ -148,7 +149,8 @@ func (c *Conn) Watch(ctx context.Context, req *pb.WatchCreateRequest, handle fun
 		if started = true; req.StartRevision == 0 {
 			req.StartRevision = resp.GetHeader().GetRevision() + 1
 		}
-		// Without progress, a watch of quiet keys would continue from a revision that has been compacted since.
+		// Request progress regularly. Otherwise a watch of keys that rarely change would resume from an old
+		// revision, which may have been compacted.
 		sender.Go(func() {
 			progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
 			for wait.Sleep(ctx, progressInterval) == nil && stream.Send(progress) == nil {
@@ -223,7 +225,7 @@ func (c *Conn) KeepAlive(ctx context.Context, id int64, handle func(resp *pb.Lea
 			return fmt.Errorf("lease %016x expired or revoked", id)
 		}
 		ttl := time.Duration(resp.GetTTL()) * time.Second
-		c.silence = min(maxSilence, ttl/5) // leave time for another member
+		c.silence = min(maxSilence, ttl/5) // leave time to renew the lease at another member
 		if err := handle(resp, sent.Add(ttl)); err != nil {
 			return err
 		}

@@ -14,8 +14,8 @@ import (
 // maxExplainTime limits the time in which Explain asks the members.
 const maxExplainTime = 4 * time.Second
 
-// Explain returns what the cluster waits for, and the endpoint that has said so, if err reports a timeout or
-// the lack of a leader. It returns nil for other errors, and if no member responds.
+// Explain asks a member what the cluster waits for, if err reports a timeout or the lack of a leader. It returns
+// that member's endpoint and its response. why is nil for other errors, and if no member responds.
 func (c *Client) Explain(ctx context.Context, err error) (endpoint string, why *admin.WhyAnswer) {
 	refused, _ := errors.AsType[*admin.Error](err)
 	waits := refused != nil && (refused.Code == admin.CodeNoLeader || refused.Code == admin.CodeUnknownOutcome)

@@ -71,7 +71,7 @@ func (c *demoCluster) start(ctx context.Context, m *member) error {
 		}
 	}
 	if m.wiped && len(c.members) > 1 {
-		// The member may be the only founder, and must not found a second cluster.
+		// A wiped member must only join: if it was the only founder, it would otherwise found a second cluster.
 		cfg.Seeds, cfg.JoinOnly = nil, true
 		for _, o := range c.members {
 			cfg.Seeds = append(cfg.Seeds, o.Peer)

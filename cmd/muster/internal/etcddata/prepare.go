@@ -64,7 +64,7 @@ func Prepare(ctx context.Context, s Start) error {
 		return err
 	}
 	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !node.hasServed {
-		s.Node.Seeds, s.Node.Single = nil, true // the node takes the seeds from its directory, if there are any
+		s.Node.Seeds, s.Node.Single = nil, true // the seeds that the import has stored, if any, then apply
 	}
 	if r.JoinOnly && len(s.Node.Seeds) > 0 {
 		s.Node.JoinOnly, s.Node.Expect = true, 0
@@ -95,7 +95,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node
 		return s.explain(err)
 	}
 	defer etcd.Close()
-	// The node's data is replaced only by files that were restored after its last start.
+	// etcd's files replace the node's data only if etcdutl has restored them after the node's last start.
 	isNew := r.Member.Content != etcdFiles || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
 		isNew = now.Created.After(node.lastStart)
@@ -159,7 +159,8 @@ func (r *record) adopt(dir string, now memberDir) (err error) {
 			_, err := io.WriteString(w, placeholderText)
 			return err
 		})
-		// The placeholder must be durable before the record: its loss would wipe the member.
+		// The placeholder must be durable before the record is. If a crash lost it, the next start would
+		// take that for a wipe.
 		if err := cmp.Or(err, fsys.SyncDir(fsys.OS, dir)); err != nil {
 			return err
 		}

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// restartDiscoveryTimeout limits discovery after the first start. Only a node that was stopped before it
-// became a member needs the result then.
+// restartDiscoveryTimeout limits discovery at a restart, when a node needs the result only if it has not
+// become a member yet.
 const restartDiscoveryTimeout = 2 * time.Second
 
 // planDiscovery sets t.Discover, and returns true, if a flag for discovery replaces --initial-cluster.

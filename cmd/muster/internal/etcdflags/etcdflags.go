@@ -92,7 +92,7 @@ func Parse(args []string, env map[string]string, serve *pflag.FlagSet, edit func
 	}
 	file := set.String("config-file", env["ETCD_CONFIG_FILE"], "")
 	version := set.Bool("version", false, "")
-	joinOnly := set.Bool("join-only", false, "") // muster's own flag, which much of its advice names
+	joinOnly := set.Bool("join-only", false, "") // not a flag of etcd, but muster's messages often advise it
 	err := set.Parse(args)
 	switch {
 	case err != nil:

@@ -23,8 +23,8 @@ var errNobodyToJoin = errors.New("--initial-cluster-state is existing, but --ini
 	"so there is nobody to join: add a member of the cluster to --initial-cluster, " +
 	"or leave out --initial-cluster-state to found a cluster of one")
 
-// defaultCluster is etcd's default of --initial-cluster. Templates often state it, and etcd
-// then replaces it as if it were not set.
+// defaultCluster is etcd's default of --initial-cluster. Configuration templates often set this
+// value, and etcd then treats the flag as unset.
 const defaultCluster = "default=" + peerURL
 
 // hasStarted reports whether a node of muster or etcd has stored something in a data directory.
@@ -36,7 +36,7 @@ func hasStarted(dir string) bool {
 }
 
 // cluster sets the advertised peer address, and the flags with which the node founds or joins a
-// cluster. After the first start, it moves the errors to t.NoCluster.
+// cluster. At a restart these flags may be wrong, so it stores their errors in t.NoCluster instead.
 func (t *translator) cluster() {
 	if t.given["initial-cluster"] == defaultCluster && t.valueOr("name", "default") != "default" {
 		delete(t.given, "initial-cluster")
@@ -109,7 +109,7 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 	if i := matchingURL(listed, urls); i >= 0 {
 		own = listed[i]
 	} else if len(listed) > 0 && !t.started && t.given["initial-cluster-state"] == "existing" {
-		own = listed[0] // as in etcd: this is the address that was added
+		own = listed[0] // as in etcd: `member add` has registered this address
 	}
 	t.peerAddr = own.Host
 	return own
@@ -119,8 +119,8 @@ func (t *translator) ownURL(listed []*url.URL) *url.URL {
 // cluster has only this member. members maps names to peer addresses. listed holds this
 // member's URLs in --initial-cluster, and own is its advertised URL.
 //
-// With several members, the state doesn't decide whether the node founds a cluster: it does so
-// only if all seeds agree.
+// With several members, --initial-cluster-state doesn't decide whether the node founds a cluster.
+// The node founds one only if all seeds agree.
 func (t *translator) seeds(members map[string]string, listed []*url.URL, own *url.URL, state string) {
 	name := t.valueOr("name", "default")
 	members[name] = own.Host

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// maxGrace limits the time before the expiry of the lease at which a command is told to stop.
+	// maxGrace limits how long before the lease expires a command is told to stop.
 	maxGrace = 2 * time.Second
 	// retryInterval is the time between attempts while no member can serve a request.
 	retryInterval = 100 * time.Millisecond
@@ -38,7 +38,7 @@ var (
 // Lock is a lock that [Acquire] has acquired. The caller must call [Lock.Release].
 type Lock struct {
 	Key    *mvccpb.KeyValue   // this client's key
-	Header *pb.ResponseHeader // of the read that has shown that the key holds the lock
+	Header *pb.ResponseHeader // of the read that confirmed that Key holds the lock
 
 	client  *client.Client
 	conn    *client.Conn
@@ -52,7 +52,7 @@ type Lock struct {
 	running sync.WaitGroup
 }
 
-// Acquire waits for the lock with a name, or for a signal. The lock is released ttl seconds after this process
+// Acquire waits until it has the named lock, or a signal arrives. The lock is released ttl seconds after this process
 // has stopped renewing it. The methods of the lock also receive from signals.
 func Acquire(ctx context.Context, c *client.Client, name string, ttl int64, signals <-chan os.Signal) (*Lock, error) {
 	l := &Lock{client: c, conn: c.Conn(), signals: signals}
@@ -73,7 +73,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, ttl int64, sign
 		if client.Temporary(err) {
 			l.lose(err) // so that Release doesn't wait for the cluster again
 		}
-		_ = l.Release() // otherwise the lease expires
+		_ = l.Release() // if that fails, the lease expires by itself
 		return nil, client.Cause(err)
 	}
 	l.inBackground(func(conn *client.Conn) error {
@@ -111,7 +111,7 @@ func (l *Lock) acquire(ctx context.Context, name string, ttl int64) error {
 			return err
 		}
 	}
-	// After a time without a quorum, the lease is safe only when it has been renewed again.
+	// If the cluster had no quorum during the wait, the lease may be about to expire. Wait for a renewal.
 	for l.timeLeft() <= l.grace {
 		if wait.Sleep(ctx, retryInterval) != nil {
 			return context.Cause(ctx)
@@ -147,7 +147,7 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix, key []byte, created int64)
 	return nil
 }
 
-// awaitDelete waits until a key is deleted that has existed at a revision.
+// awaitDelete waits until the key of kv, which existed at the given revision, is deleted.
 func awaitDelete(ctx context.Context, conn *client.Conn, kv *mvccpb.KeyValue, revision int64) error {
 	for {
 		err := conn.Watch(ctx, &pb.WatchCreateRequest{
@@ -167,8 +167,8 @@ func awaitDelete(ctx context.Context, conn *client.Conn, kv *mvccpb.KeyValue, re
 	}
 }
 
-// inBackground calls f with its own connection, again and again while it fails for lack of a member. Any
-// other result ends the lock.
+// inBackground calls f in a goroutine with its own connection, and retries while no member can serve it.
+// After any other result of f, the lock counts as lost.
 func (l *Lock) inBackground(f func(*client.Conn) error) {
 	conn := l.client.Conn()
 	l.running.Go(func() {
@@ -195,7 +195,8 @@ func (l *Lock) Release() error {
 	}
 	ctx, cancel := l.client.Timeout(context.Background())
 	defer cancel()
-	// The connection has been idle. A read finds a member that works, so that the write is not lost.
+	// The member may have failed while the connection was idle. Unlike the revocation, a read can be
+	// retried, so send one first to find a member that works.
 	leases := pb.NewLeaseClient(l.conn)
 	if resp, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: l.lease}); err != nil || resp.GetTTL() < 0 {
 		return err

@@ -2,5 +2,5 @@ package lock
 
 import "syscall"
 
-// dieWithParent has the process killed if this one is killed, and so can no longer renew the lock.
+// dieWithParent makes the kernel kill the command if muster dies, because nobody renews the lock then.
 func dieWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }

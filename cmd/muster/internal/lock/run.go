@@ -21,7 +21,8 @@ func (l *Lock) Hold() error {
 	return nil
 }
 
-// await returns the next signal, or nil when done is closed, or why the lock is lost or about to be lost.
+// await returns the next signal, or nil when done is closed. It returns an error if the lock is lost or
+// about to be lost.
 func (l *Lock) await(done <-chan struct{}) (os.Signal, error) {
 	for l.held.Err() == nil {
 		left := l.timeLeft() - l.grace
