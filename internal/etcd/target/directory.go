@@ -37,6 +37,7 @@ type directory struct {
 	dataDir string // may be empty
 	fs      fsys.FS
 	disk    disk
+	opened  fs.FileInfo // of root when Open found the folder in it
 }
 
 func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
@@ -57,9 +58,14 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
-			return fsys.SyncAncestors(d.fs, dir)
+			if err := fsys.SyncAncestors(d.fs, dir); err != nil {
+				return err
+			}
 		}
-		return d.checkRoot()
+		info, statErr := d.fs.Stat(root)
+		err := cmp.Or(d.checkRoot(), statErr)
+		d.opened = info
+		return err
 	})
 	if err != nil {
 		return nil, d.wrap(err)
@@ -89,7 +95,9 @@ func resolveLinks(path string) string {
 	return path
 }
 
-// checkRoot returns an error if the directory or d.folder is missing. The error does not wrap fs.ErrNotExist.
+// checkRoot returns an error if the directory is missing. It also does if d.folder is missing, unless the
+// directory is still the one that was opened: the folder was then deleted, and its disk is mounted.
+// The error does not wrap fs.ErrNotExist.
 func (d *directory) checkRoot() error {
 	info, err := d.fs.Stat(d.root)
 	switch {
@@ -97,7 +105,7 @@ func (d *directory) checkRoot() error {
 		return errors.New("the directory does not exist: create it, or mount its disk")
 	case err == nil && !info.IsDir():
 		return errors.New("it is a file, not a directory")
-	case err != nil || d.folder == "":
+	case err != nil || d.folder == "" || os.SameFile(info, d.opened):
 		return err
 	}
 	if _, err = d.fs.Stat(d.path(d.folder)); errors.Is(err, fs.ErrNotExist) {
@@ -133,9 +141,9 @@ func (d *directory) Put(ctx context.Context, name string, r io.Reader, _ int64) 
 	}))
 }
 
-// makeFolder durably creates a folder and its parents, but never the root or d.folder.
+// makeFolder durably creates a folder and its parents, but never the root.
 func (d *directory) makeFolder(folder string) error {
-	if folder == "." || folder == d.folder {
+	if folder == "." {
 		return d.checkRoot()
 	}
 	dir := d.path(folder)

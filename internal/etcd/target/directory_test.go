@@ -120,12 +120,14 @@ func TestOnlyOpenWithCreateMakesTheDirectory(t *testing.T) {
 
 // A directory without the folder may be a mount point whose disk is not mounted.
 func TestOnlyOpenWithCreateMakesTheFolder(t *testing.T) {
-	c := Config{Location: t.TempDir()}
+	c := Config{Location: filepath.Join(t.TempDir(), "mount")}
+	check(t, os.Mkdir(c.Location, 0o700))
 	_, openErr := Open(t.Context(), c, Options{Folder: "a"})
 	target, err := Open(t.Context(), c, Options{Folder: "a", Create: true})
 	check(t, err)
 	check(t, put(t, target, "a/b/f", nil))
-	check(t, os.RemoveAll(filepath.Join(c.Location, "a")))
+	check(t, os.Rename(c.Location, c.Location+".away"))
+	check(t, os.Mkdir(c.Location, 0o700))
 	_, readErr := read(t, target, "a/b/f", 0)
 	for _, err := range []error{
 		openErr, put(t, target, "a/f", nil), put(t, target, "a/b/f", nil), readErr, listError(t, target),

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/server"
 )
 
@@ -109,6 +110,22 @@ func TestNothingIsWrittenToAnEmptyMountPoint(t *testing.T) {
 	mount()
 	c.awaitShipped(revision)
 	c.awaitOK()
+	if _, err := c.restore(series, revision); err != nil {
+		t.Error(err)
+	}
+}
+
+// An emptied directory is still the same directory, so no disk is missing.
+func TestBackupsContinueInAnEmptiedDirectory(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	s := c.settings()
+	s.Every = "1s"
+	series := c.set(s).Series
+	c.check(os.Rename(filepath.Join(c.dir, series), c.dir+".deleted"))
+	revision := c.put("a", "")
+	c.awaitReason(event.CodeBackupDamaged)
+	c.await("a new full backup", func(st backups.Status) bool { return st.LastFull != nil && st.LastFull.Revision == revision })
+	c.stop(0) // so that retention deletes no file during the restore
 	if _, err := c.restore(series, revision); err != nil {
 		t.Error(err)
 	}
