@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -103,7 +104,8 @@ func (s *subject) run(line string) (string, int) {
 	limit := time.AfterFunc(system.Patience, func() { _ = cmd.Process.Kill() }) // it may be gone
 	defer limit.Stop()
 	if endless {
-		time.AfterFunc(endlessTime, func() { _ = cmd.Process.Signal(os.Interrupt) })
+		// Not SIGINT: if a shell has started the tests in the background, the command inherits that it is ignored.
+		time.AfterFunc(endlessTime, func() { _ = cmd.Process.Signal(syscall.SIGTERM) })
 	}
 	err := cmd.Wait()
 	var exit *exec.ExitError
