@@ -120,7 +120,7 @@ func (u *undoRun) run(ctx context.Context, scratch string) error {
 	return errors.Join(err, u.printResult())
 }
 
-// compare sets u.plan.
+// compare compares the backed-up state with the cluster, and stores the result in u.plan.
 func (u *undoRun) compare(ctx context.Context, cluster undo.Cluster, scratch string) error {
 	// This request also fails early if the user may not read the keys.
 	now, err := undo.Revision(ctx, cluster, u.options.Prefix)

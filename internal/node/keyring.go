@@ -49,7 +49,7 @@ func (n *Node) followKeyring() {
 	}
 }
 
-// adoptKeyring gives the record in v to the keyring, if it is new, and saves it.
+// adoptKeyring updates and saves this node's keyring if the membership in v has a newer record of the authority.
 func (n *Node) adoptKeyring(v *member.View) error {
 	err := n.cfg.Keyring.Adopt(&v.Membership, func(s trust.Stored) error { return n.cfg.Dir.SaveKeyring(s) })
 	if errors.Is(err, datadir.ErrFailed) {

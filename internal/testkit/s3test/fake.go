@@ -139,7 +139,7 @@ func (f *Fake) Throttle(n int) { f.locked(func() { f.throttled = n }) }
 // RefuseWrites sets whether all requests that would change something get 403 AccessDenied.
 func (f *Fake) RefuseWrites(on bool) { f.locked(func() { f.readOnly = on }) }
 
-// Intercept passes all requests to i, or ends that if i is nil.
+// Intercept passes all later requests to i. A nil i removes the interceptor.
 func (f *Fake) Intercept(i Interceptor) { f.locked(func() { f.intercept = i }) }
 
 // Hang sets whether the server accepts requests without reading or answering them. When that ends,

@@ -3,7 +3,7 @@ package etcdapi
 import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 // Members returns the response to a serializable MemberList, or nil if the node is in no cluster.
-// It doesn't check who asks.
+// It doesn't authenticate the caller.
 func (s *Server) Members() *pb.MemberListResponse {
 	if s.cfg.Node.Status().ClusterID.IsZero() {
 		return nil

@@ -1,10 +1,10 @@
 // Package etcddata lets a node start on a data directory that etcd has used, or that scripts for
 // etcd manage.
 //
-// etcd keeps everything in the subdirectory member. Scripts replace that subdirectory to restore a
+// etcd keeps everything in the subdirectory "member". Scripts replace that subdirectory to restore a
 // snapshot, and remove it to wipe a member. muster keeps its files beside it. So a record describes the
 // subdirectory that the node's files belong to, and each start checks whether it is still the same. If a
-// node is started with etcd's flags and has no subdirectory member, muster creates one with a
+// node is started with etcd's flags and has no subdirectory "member", muster creates one with a
 // placeholder file, so that it can notice a removal there too.
 //
 // etcd's files are only read. A node's files are never deleted, only moved to a subdirectory.
@@ -34,7 +34,7 @@ type Start struct {
 	Log       *slog.Logger
 }
 
-// Prepare imports the subdirectory member if it has new files of etcd, and moves the node's files away
+// Prepare imports the subdirectory "member" if it has new files of etcd, and moves the node's files away
 // if that subdirectory was replaced or removed. If neither is safe, it returns an error that says what
 // the operator can do. Prepare may change how s.Node finds its cluster. After a crash, the next call
 // continues.
@@ -80,7 +80,7 @@ func KeepsNode(dir string) bool {
 		(r.describes(now) || r.Member.Content == nothing && now.Content != etcdFiles) && inspectNode(dir).exists
 }
 
-// withEtcdFiles prepares a start when the subdirectory member has etcd's files. If it imports them, it
+// withEtcdFiles prepares a start when the subdirectory "member" has etcd's files. If it imports them, it
 // updates r and node.
 func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node *storedNode) error {
 	dir := s.Node.DataDir
@@ -124,7 +124,7 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node
 	return err
 }
 
-// withoutEtcdFiles prepares a start when the subdirectory member is missing or has the placeholder. It
+// withoutEtcdFiles prepares a start when the subdirectory "member" is missing or has the placeholder. It
 // updates r.
 func (s Start) withoutEtcdFiles(r *record, now memberDir, node storedNode) error {
 	dir := s.Node.DataDir
@@ -146,7 +146,7 @@ func (s Start) withoutEtcdFiles(r *record, now memberDir, node storedNode) error
 	return r.adopt(dir, now)
 }
 
-// adopt saves the record with a description of the subdirectory member, which currently is now. If that
+// adopt saves the record with a description of the subdirectory "member", which currently is now. If that
 // subdirectory is missing or empty, adopt first creates the placeholder.
 func (r *record) adopt(dir string, now memberDir) (err error) {
 	member, statErr := os.Stat(filepath.Join(dir, "member"))
@@ -171,7 +171,7 @@ func (r *record) adopt(dir string, now memberDir) (err error) {
 	return r.save(dir)
 }
 
-// wipe moves the node's files away, because the subdirectory member was removed.
+// wipe moves the node's files away, because the subdirectory "member" was removed.
 func (s Start) wipe(r *record, node storedNode) error {
 	dir := s.Node.DataDir
 	// An operator may have removed etcd's imported files just to free their space. That must not lead to
@@ -193,7 +193,7 @@ func (s Start) wipe(r *record, node storedNode) error {
 	return nil
 }
 
-// BeforeRestore moves the files of the node in dir away if the subdirectory member was removed, as
+// BeforeRestore moves the files of the node in dir away if the subdirectory "member" was removed, as
 // scripts for etcd do before they restore a snapshot. Otherwise it does nothing.
 func BeforeRestore(dir string, log *slog.Logger) error {
 	r, err := loadRecord(dir)

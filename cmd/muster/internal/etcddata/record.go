@@ -31,7 +31,7 @@ If this directory is removed, the member starts without data, as a member of etc
 etcdutl refuses to restore a snapshot beside muster's files: use "muster snapshot restore" with the same arguments.
 `
 
-// content says what the directory member holds.
+// content says what the subdirectory "member" holds.
 type content string
 
 const (
@@ -40,7 +40,7 @@ const (
 	etcdFiles   content = "etcd"
 )
 
-// memberDir identifies the files in the directory member.
+// memberDir identifies the files in the subdirectory "member".
 type memberDir struct {
 	Content content `json:"content"`
 	// Sum is a checksum of the start of etcd's database, which changes whenever etcd runs on it.
@@ -50,7 +50,7 @@ type memberDir struct {
 	Created time.Time `json:"created,omitzero"`
 }
 
-// record is the content of recordFile. It says which directory member the node's files belong to.
+// record is the content of recordFile. It says which subdirectory "member" the node's files belong to.
 type record struct {
 	Member memberDir `json:"member"`
 	// Created is the time at which recordFile was created. If the file has another time now, the whole
@@ -76,11 +76,11 @@ type record struct {
 // retiredNode describes a node whose files were moved away.
 type retiredNode struct {
 	Dir    string    `json:"dir"`    // the subdirectory that has the files
-	Member memberDir `json:"member"` // the directory member that they belonged to
+	Member memberDir `json:"member"` // the subdirectory "member" that they belonged to
 }
 
 // earlierData returns the subdirectory with the files of a previous node if now is that node's
-// directory member, which an operator has moved away and put back. Otherwise it returns "".
+// subdirectory "member", which an operator has moved away and put back. Otherwise it returns "".
 func (r *record) earlierData(dir string, now memberDir) string {
 	if now.Content == nothing || r.describes(now) {
 		return ""
@@ -93,7 +93,7 @@ func (r *record) earlierData(dir string, now memberDir) string {
 	return ""
 }
 
-// wasRemoved reports whether the directory member that the record describes has been removed.
+// wasRemoved reports whether the subdirectory "member" that the record describes has been removed.
 func (r *record) wasRemoved(dir string) bool {
 	now, err := inspectMember(dir)
 	return err == nil && r.Member.Content != nothing && now.Content == nothing
@@ -161,7 +161,7 @@ func created(path string) (time.Time, error) {
 	return info.ModTime().UTC(), nil
 }
 
-// inspectMember describes the directory member in a data directory.
+// inspectMember describes the subdirectory "member" in a data directory.
 func inspectMember(dir string) (m memberDir, err error) {
 	db, err := os.Open(etcddir.Database(dir))
 	if err == nil {
