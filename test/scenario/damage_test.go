@@ -136,6 +136,16 @@ func (c *stores) flip(name, pattern string) (undo func()) {
 	return c.harm(c.files(name, pattern)[0], "flip")
 }
 
+// flipAllTables flips a bit in each table of the members' snapshots and state machines.
+func (c *stores) flipAllTables(names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		for _, file := range slices.Concat(c.files(name, snapshotTables), c.files(name, liveTables)) {
+			c.harm(file, "flip")
+		}
+	}
+}
+
 // supervise restarts the members that have stopped to be repaired, as `muster serve` does.
 func (c *stores) supervise() {
 	c.t.Helper()
@@ -263,11 +273,7 @@ func TestMajorityWithDamagedSnapshots(t *testing.T) {
 		c := startStores(t, 3, 1, scrubInterval)
 		c.dropOldLog()
 		c.Crash("n3")
-		for _, name := range []string{"n1", "n2"} {
-			for _, file := range slices.Concat(c.files(name, snapshotTables), c.files(name, liveTables)) {
-				c.harm(file, "flip")
-			}
-		}
+		c.flipAllTables("n1", "n2")
 		c.wantWhy("n1", "damage_needs_snapshot", ".sst")
 		c.wantWhy("n2", "damage_needs_snapshot", ".sst")
 		c.Restart("n1") // in the middle of the repair
@@ -287,11 +293,7 @@ func TestDamagedSnapshotIsFoundWithoutAQuorum(t *testing.T) {
 		c.Crash("n1")
 		c.Crash("n3")
 		time.Sleep(time.Minute) // virtual time; n2 is idle when its files change
-		for _, name := range []string{"n1", "n2"} {
-			for _, file := range slices.Concat(c.files(name, snapshotTables), c.files(name, liveTables)) {
-				c.harm(file, "flip")
-			}
-		}
+		c.flipAllTables("n1", "n2")
 		c.Start("n1") // asks n2 for its snapshot
 		c.wantWhy("n2", "damage_needs_snapshot", ".sst")
 		c.Start("n3")
