@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
@@ -15,10 +17,6 @@ type Inspection struct {
 	ID          cluster.NodeID      `json:"id"`
 	Incarnation cluster.Incarnation `json:"incarnation"`
 	Epoch       uint64              `json:"epoch"` // number of starts
-
-	// LastStart is the time at which the node was last started, or restored if it has not run yet.
-	// [Inspect] sets it even if it returns an error, so it is zero only if the directory has no node.
-	LastStart time.Time `json:"last_start,omitzero"`
 
 	Cluster    string            `json:"cluster,omitempty"` // its name; "" if the node doesn't know one yet
 	ClusterID  cluster.ClusterID `json:"cluster_id"`
@@ -108,4 +106,12 @@ type ForceNewOptions struct {
 func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{Cluster: opt.Cluster, Outdated: opt.Outdated})
 	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before}, classify(err)
+}
+
+// LastStart returns the time at which the node in dir was last started, or was restored if it has not
+// run yet. It returns the zero time if dir has no node or can't be read. Unlike [Inspect], it opens no
+// file, so it also works if the node runs or is damaged.
+func LastStart(dir string) time.Time {
+	t, _, _ := datadir.LastStart(fsys.OS, dir)
+	return t
 }

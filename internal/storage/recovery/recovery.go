@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -39,7 +38,6 @@ type Report struct {
 	ID          cluster.NodeID
 	Incarnation cluster.Incarnation
 	Epoch       uint64
-	LastStart   time.Time
 	Cluster     string
 	ClusterID   cluster.ClusterID
 	Generation  uint64
@@ -74,13 +72,11 @@ type Outcome struct {
 // interrupted an operation, the report shows the result that the start will complete. Inspect returns
 // the errors of packages datadir, raftlog and snapshot, such as [datadir.ErrInUse] if the node runs.
 func Inspect(dir string, opt Options) (Report, error) {
-	lastStart, _, _ := datadir.LastStart(cmp.Or(opt.FS, fsys.OS), dir) // open fails with the same error
 	p, err := open(dir, opt)
 	if err != nil {
-		return Report{LastStart: lastStart}, err
+		return Report{}, err
 	}
 	r := p.report()
-	r.LastStart = lastStart
 	return r, p.close()
 }
 

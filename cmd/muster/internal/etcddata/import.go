@@ -66,8 +66,7 @@ func Import(ctx context.Context, from, dir string, opt ImportOptions) (muster.Re
 
 // checkTarget returns an error if dir has a node that an import of from must not replace.
 func checkTarget(from, dir string) error {
-	node := inspectNode(dir)
-	if !node.exists {
+	if !hasNode(dir) {
 		return nil
 	}
 	source, sourceErr := os.Stat(from)
@@ -79,7 +78,7 @@ func checkTarget(from, dir string) error {
 		return err
 	case !os.SameFile(source, target) && !r.wasRemoved(dir):
 		return refuse(fmt.Errorf("%s already has the data of a node", dir), "Choose another --data-dir.")
-	case r.describes(now) && node.hasServed:
+	case r.describes(now) && hasServed(dir):
 		return refuse(fmt.Errorf("%s has been imported already, and the node may have received writes since", dir),
 			"To go back to etcd's data all the same, remove "+filepath.Join(dir, recordFile)+" and repeat the command.")
 	}

@@ -48,22 +48,18 @@ func Prepare(ctx context.Context, s Start) error {
 	if err != nil {
 		return err
 	}
-	var node storedNode
-	if r.Member.Content != nothing || now.Content == etcdFiles { // Inspect reads the whole log, so avoid it if possible
-		node = inspectNode(dir)
-	}
 	switch earlier := r.earlierData(dir, now); {
 	case earlier != "":
 		err = s.refusePutBack(earlier, now)
 	case now.Content == etcdFiles:
-		err = s.withEtcdFiles(ctx, &r, now, &node)
+		err = s.withEtcdFiles(ctx, &r, now)
 	default:
-		err = s.withoutEtcdFiles(&r, now, node)
+		err = s.withoutEtcdFiles(&r, now)
 	}
 	if err != nil {
 		return err
 	}
-	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !node.hasServed {
+	if r.FixedFounders && s.EtcdFlags && !s.Node.JoinOnly && !hasServed(dir) {
 		s.Node.Seeds, s.Node.Single = nil, true // the seeds that the import has stored, if any, then apply
 	}
 	if r.JoinOnly && len(s.Node.Seeds) > 0 {
@@ -77,15 +73,15 @@ func KeepsNode(dir string) bool {
 	r, recordErr := loadRecord(dir)
 	now, err := inspectMember(dir)
 	return recordErr == nil && err == nil && r.Retiring == "" && r.earlierData(dir, now) == "" &&
-		(r.describes(now) || r.Member.Content == nothing && now.Content != etcdFiles) && inspectNode(dir).exists
+		(r.describes(now) || r.Member.Content == nothing && now.Content != etcdFiles) && hasNode(dir)
 }
 
 // withEtcdFiles prepares a start when the subdirectory "member" has etcd's files. If it imports them, it
-// updates r and node.
-func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node *storedNode) error {
+// updates r.
+func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
-	case r.describes(now) && node.exists:
+	case r.describes(now) && hasNode(dir):
 		return r.confirm(dir, now)
 	case r.describes(now) && !r.Importing:
 		return s.refuseOutdated()
@@ -98,10 +94,10 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node
 	// etcd's files replace the node's data only if etcdutl has restored them after the node's last start.
 	isNew := r.Member.Content != etcdFiles || r.copied || r.isReplacedBy(now)
 	if r.Member.Content == nothing {
-		isNew = now.Created.After(node.lastStart)
+		isNew = now.Created.After(muster.LastStart(dir))
 	}
 	switch _, isMember := etcd.Members[etcd.Self]; {
-	case node.exists && !(etcd.Restored && isNew):
+	case hasNode(dir) && !(etcd.Restored && isNew):
 		return s.refuseTwoHistories(etcd)
 	case !etcd.Restored && (len(etcd.Members) > 1 || !isMember):
 		return s.refuseCluster(etcd)
@@ -119,24 +115,23 @@ func (s Start) withEtcdFiles(ctx context.Context, r *record, now memberDir, node
 	}
 	s.Log.Info("imported etcd's data; etcd's files are unchanged, and don't receive later writes",
 		"revision", image.Revision, "etcd_files", filepath.Join(dir, "member"))
-	*node = inspectNode(dir)
 	*r, err = loadRecord(dir)
 	return err
 }
 
 // withoutEtcdFiles prepares a start when the subdirectory "member" is missing or has the placeholder. It
 // updates r.
-func (s Start) withoutEtcdFiles(r *record, now memberDir, node storedNode) error {
+func (s Start) withoutEtcdFiles(r *record, now memberDir) error {
 	dir := s.Node.DataDir
 	switch {
-	case r.Member.Content == nothing || !node.exists:
+	case r.Member.Content == nothing || !hasNode(dir):
 		r.FixedFounders, r.Importing = false, false
 	case r.describes(now):
 		return r.confirm(dir, now)
 	case now.Content == placeholder:
 		return s.refuseCopy()
 	default:
-		if err := s.wipe(r, node); err != nil {
+		if err := s.wipe(r); err != nil {
 			return err
 		}
 	}
@@ -172,12 +167,12 @@ func (r *record) adopt(dir string, now memberDir) (err error) {
 }
 
 // wipe moves the node's files away, because the subdirectory "member" was removed.
-func (s Start) wipe(r *record, node storedNode) error {
+func (s Start) wipe(r *record) error {
 	dir := s.Node.DataDir
 	// An operator may have removed etcd's imported files just to free their space. That must not lead to
 	// an empty cluster, even if it was done on all members.
 	joinOnly := r.Member.Content == etcdFiles
-	if joinOnly && (len(s.Node.Seeds) == 0 || node.isAlone) {
+	if joinOnly && (len(s.Node.Seeds) == 0 || isAlone(dir)) {
 		return s.refuseWipe()
 	}
 	if err := replaceNode(dir, r, record{JoinOnly: joinOnly}, s.Log); err != nil {
@@ -219,7 +214,7 @@ func (r *record) confirm(dir string, now memberDir) error {
 // replaceNode replaces the record r by next, and moves the files of the node away if there is one.
 func replaceNode(dir string, r *record, next record, log *slog.Logger) error {
 	next.Retired = r.Retired
-	if inspectNode(dir).exists {
+	if hasNode(dir) {
 		// The record of a running node must stay as it is.
 		if err := checkStopped(dir); err != nil {
 			return err
@@ -254,25 +249,19 @@ func resumeRecord(dir string, log *slog.Logger) (record, error) {
 	return r, r.save(dir)
 }
 
-// storedNode describes the node in a data directory.
-type storedNode struct {
-	exists    bool
-	lastStart time.Time
-	// hasServed is false only if the node was restored, and has not been a member of a cluster since.
-	hasServed bool
-	// isAlone is true if the node is known to be the only member of a cluster.
-	isAlone bool
+// hasNode reports whether a data directory has the files of a node.
+func hasNode(dir string) bool { return !muster.LastStart(dir).IsZero() }
+
+// hasServed returns false only if the node in dir was restored, and has not been a member of a cluster
+// since. A node that is running or damaged counts as one that has served. hasServed reads the whole log.
+func hasServed(dir string) bool {
+	stored, _ := muster.Inspect(dir)
+	return !stored.Restored
 }
 
-// inspectNode describes the node in a data directory. A node that is running or damaged counts as one
-// that has served.
-func inspectNode(dir string) storedNode {
+// isAlone reports whether the node in dir is known to be the only member of a cluster. It reads the whole log.
+func isAlone(dir string) bool {
 	stored, err := muster.Inspect(dir)
 	hasOthers := slices.ContainsFunc(stored.Members, func(m cluster.Member) bool { return m.ID != stored.ID })
-	return storedNode{
-		exists:    !stored.LastStart.IsZero(),
-		lastStart: stored.LastStart,
-		hasServed: !stored.Restored,
-		isAlone:   err == nil && !stored.Restored && !hasOthers,
-	}
+	return err == nil && !stored.Restored && !hasOthers
 }
