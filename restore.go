@@ -56,7 +56,7 @@ type RestoreOptions struct {
 //
 // dir must have no files of a node. It is complete and durable when Restore returns. After
 // an error or a crash, Restore can be called again. No node starts on a part of the data. If image
-// fails, a dir that was missing or empty is so again, and a node that is started there has no data.
+// fails, Restore leaves a missing or empty dir as it was, so a node that is started there has no data.
 // Errors: ErrData, ErrDisk, ErrConfig, and those of image.
 func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")

@@ -296,7 +296,7 @@ func TestConnectionsEndWithTheirCertificate(t *testing.T) {
 func TestStreamsEndWhenTheirCertificateExpires(t *testing.T) {
 	t.Parallel()
 	m := withToken(t, nil)
-	// On a busy machine a short certificate may expire before the watch is open. The next one lasts longer.
+	// On a busy machine the certificate may expire before the watch is open. The loop then doubles its lifetime.
 	for ttl := 2 * time.Second; ; ttl *= 2 {
 		earliestExpiry := time.Now().Add(ttl).Truncate(time.Second)
 		awaitEnd, err := m.tryWatch(m.ctx, m.certified("ann", ttl))

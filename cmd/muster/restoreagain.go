@@ -32,7 +32,7 @@ func (b *backupSource) bumpGiven() bool { return len(b.changed("bump-revision", 
 // this restore would use. If there is one, it returns an error. It only warns if the user has chosen the
 // bump, or if that cluster began with the same state, because this machine may then be one of its members.
 func (r *restoredBackup) checkEarlierRestores(ctx context.Context, b *backupSource) error {
-	// If --from names the whole target, open has found no other series.
+	// The series has a name only if --from is the whole target. That target then has no other series.
 	if r.BumpRevision == 0 || b.series.Name != "" {
 		return nil
 	}

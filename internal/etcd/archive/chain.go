@@ -186,8 +186,9 @@ func (c *chains) windows() []Window {
 			windows[n-1].Last = w.Last
 		}
 	}
-	// Retention deletes the oldest changes first, and the oldest file that it keeps may begin before the full
-	// backup that it continues. Changes that are missing after that file, or are in a damaged file, have not expired.
+	// Retention deletes the oldest changes first, so only changes before the oldest remaining file can have expired.
+	// An intact file is counted from its end, because it may begin before the full backup that it continues.
+	// A damaged file is counted from its start, because its changes are a gap.
 	oldest := uint64(math.MaxUint64)
 	for _, f := range c.series.Changes {
 		if c.unusable[f.Name] {

@@ -31,8 +31,8 @@ type Extracted struct {
 	Skipped []string `json:"skipped,omitempty"` // errors of damaged files in whose place other files were read
 	// SkippedFiles has the name of the file for each element of Skipped.
 	SkippedFiles []string `json:"-"`
-	// Incomplete reports that the moment is a revision, and that the changes after the restored state are
-	// missing. The keys are exact, but the cluster may have changed leases, users or roles later at that revision.
+	// Incomplete is set if a revision was requested, and the changes that follow it are missing. The keys are
+	// exact. Leases, users and roles change without a new revision, so they may be in an earlier state.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 

@@ -84,7 +84,7 @@ func (k Keep) String() string {
 // Periods are counted back from verified, the name of the newest full backup that was verified.
 // Files for which damaged returns true count as absent, and expire with their period. damaged may be nil.
 //
-// Nothing expires unless verified is an undamaged file of s. That backup, the undamaged backup before it, and
+// Nothing expires unless verified names an undamaged full backup of s. That backup, the undamaged backup before it, and
 // all changes since the older of the two are kept whatever their times are, because a clock can be wrong.
 func (s *Series) Expired(k Keep, verified string, damaged func(name string) bool) []File {
 	intact := func(f File) bool { return damaged == nil || !damaged(f.Name) }

@@ -18,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/target"
 )
 
-// Check reads a file back and verifies its checksum, and that its header matches its name. It needs no key.
+// Check reads a file back, verifies its checksum, and compares its header with its name. It needs no private key.
 // It returns the summary of a full backup. For a file of changes, only the field Encrypted is set.
 func Check(ctx context.Context, t target.Target, f File) (Summary, error) {
 	src, err := t.Open(ctx, f.Name, 0)

@@ -37,7 +37,7 @@ type directory struct {
 	dataDir string // may be empty
 	fs      fsys.FS
 	disk    disk
-	opened  fs.FileInfo // of root when Open found the folder in it
+	opened  fs.FileInfo // identifies the directory that was at root during Open
 }
 
 func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
@@ -95,8 +95,8 @@ func resolveLinks(path string) string {
 	return path
 }
 
-// checkRoot returns an error if the directory is missing. It also does if d.folder is missing, unless the
-// directory is still the one that was opened: the folder was then deleted, and its disk is mounted.
+// checkRoot returns an error if the directory or d.folder is missing. A missing d.folder is accepted if the
+// directory is still the one that was opened, because the folder was then deleted and not unmounted.
 // The error does not wrap fs.ErrNotExist.
 func (d *directory) checkRoot() error {
 	info, err := d.fs.Stat(d.root)

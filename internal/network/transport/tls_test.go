@@ -293,7 +293,7 @@ func TestTLSRenewed(t *testing.T) {
 		refused = ps[0].Refusal != nil && ps[0].Refusal.Code == wire.RefusedTLSExpired && !ps[0].OwnRefusal
 	}
 	ca.Renew(mine, "a", -time.Hour, time.Hour)
-	// A dial with the old certificate may still be in flight, and its failure drops old messages.
+	// Send repeatedly: a dial with the old certificate may still be in flight, and drops queued messages when it fails.
 	for began := time.Now(); !got.Load(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("no message has arrived: %+v", ta.Peers())

@@ -13,8 +13,8 @@ import (
 
 // Assemble creates the data directory of a new node. fill writes the content; it must
 // not use the Dir afterwards. If Assemble is interrupted, no node starts on the
-// directory, and Assemble can be repeated. On return the directory is durable. If fill fails,
-// a directory that was missing or empty is so again.
+// directory, and Assemble can be repeated. On return the directory is durable. If fill fails and
+// the directory was missing or empty before, Assemble leaves it missing or empty.
 //
 // path must have no files of a node, except those of an interrupted Assemble. Otherwise the error
 // is [ErrOccupied]. Other errors are [ErrInUse] and those of fill.

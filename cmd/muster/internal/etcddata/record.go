@@ -79,8 +79,8 @@ type retiredNode struct {
 	Member memberDir `json:"member"` // the subdirectory "member" that they belonged to
 }
 
-// earlierData returns the subdirectory with the files of a previous node if now is that node's
-// subdirectory "member", which an operator has moved away and put back. Otherwise it returns "".
+// earlierData checks whether an operator has put back the subdirectory "member" of a previous node. If so, it
+// returns the subdirectory to which that node's files were moved. Otherwise it returns "".
 func (r *record) earlierData(dir string, now memberDir) string {
 	if now.Content == nothing || r.describes(now) {
 		return ""

@@ -121,7 +121,7 @@ func (s Start) refuseWipe() error {
 		"To start without data, empty "+s.path("")+".")
 }
 
-// refusePutBack refuses a subdirectory "member" that belongs to the previous node in the subdirectory earlier.
+// refusePutBack refuses the subdirectory "member" of a previous node. earlier is where that node's files are.
 func (s Start) refusePutBack(earlier string, now memberDir) error {
 	return refuse(fmt.Errorf("%s was put back, but muster doesn't keep its data there: the data from that time was moved to %s",
 		s.path("member"), s.path(earlier)),

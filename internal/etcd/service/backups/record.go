@@ -159,7 +159,7 @@ func newSeriesName(st *cluster.Status) string {
 	return archive.SeriesName(st.Cluster, st.ClusterID.String())
 }
 
-// pending reports whether a request has not ended yet.
+// pending reports whether any request for the job is unfinished.
 func (j *Job) pending() bool { return j.Requested > j.Done }
 
 // end records the result of the requests up to number n, unless they have ended already.

@@ -51,8 +51,8 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 
 // setVerified records that the full backup f is verified, and ends the requests that f fulfills.
 func (e *edit) setVerified(f full) {
-	// The journal has every write that was acknowledged before a request in the record. If it still ends where f
-	// was taken, another backup would have the same content.
+	// A request for a backup must cover all earlier writes, and those are in the journal. If the journal has not
+	// grown since f was taken, f therefore fulfills the later requests too.
 	if e.journal.End == f.Position && !e.FullDue {
 		f.Job = e.NowJob.Requested
 	}
@@ -118,8 +118,8 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
 			e.addDamage(damage{Text: errorText(err), Found: time.Now()})
 		}
-		// Damage is the result, unless the target could not be read. The reports may then be out of date, so the
-		// error of the target is the result.
+		// The job fails with the first report of damage. If the target could not be read, it fails with that error
+		// instead, because the reports may be out of date.
 		if open := e.openDamage(); len(open) > 0 && (scrubbed || errors.Is(err, archive.ErrDamaged)) {
 			err = errors.New(open[0].Text)
 		}
