@@ -20,7 +20,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
 // tap forwards connections, and searches their traffic for a text.
@@ -32,7 +31,7 @@ type tap struct {
 
 // forward returns an address whose connections the tap forwards to the given address.
 func (p *tap) forward(t *testing.T, to string) string {
-	l, err := net.Listen("tcp", loopback.Addrs(t, 1)[0])
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
