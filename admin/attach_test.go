@@ -65,6 +65,7 @@ func TestAttachServesStatusEventsAndDisks(t *testing.T) {
 				t.Errorf("%+v with the disk %+v", m, disks[i])
 			}
 		}
+		synctest.Wait() // until the events are delivered
 		events, err := admin.Get[[]struct{ Kind string }](ctx, client, "/v1/events")
 		if err != nil || !slices.Contains(events, struct{ Kind string }{"leader_changed"}) {
 			t.Errorf("events: %v, %v", events, err)
@@ -91,6 +92,7 @@ func TestAttachKeepsTheProgramsCallbacks(t *testing.T) {
 		if _, err := n2.Ask(t.Context(), n1.Glance().Self, []byte("hello")); !errors.Is(err, muster.ErrRefused) {
 			t.Errorf("a member without Answer: %v", err)
 		}
+		synctest.Wait() // until the events are delivered
 		if events.Load() == 0 {
 			t.Error("OnEvent was not called")
 		}

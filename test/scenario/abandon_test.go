@@ -71,7 +71,7 @@ func TestGenesisIsAbandoned(t *testing.T) {
 			t.Fatalf("abandon the genesis: %v\n%s", err, c.Describe())
 		}
 		time.Sleep(time.Second)
-		if !n1.Saw("genesis_abandoned") {
+		if !saw(n1, "genesis_abandoned") {
 			t.Error("it doesn't tell of it")
 		}
 		c.Restart("n1")

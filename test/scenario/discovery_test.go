@@ -76,7 +76,7 @@ func TestFoundByDiscovery(t *testing.T) {
 		c.Start("n9")
 		c.Ready(within(t, time.Minute), "n9")
 		checkOneCluster(t, c)
-		if !c.Member("n9").Saw("joined") {
+		if !saw(c.Member("n9"), "joined") {
 			t.Error("n9 was to join")
 		}
 		for _, name := range c.Running() {

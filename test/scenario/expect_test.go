@@ -73,7 +73,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 		c.Start("n4")
 		c.Ready(within(t, time.Minute), "n4")
 		checkOneCluster(t, c)
-		if !c.Member("n4").Saw("joined") {
+		if !saw(c.Member("n4"), "joined") {
 			t.Error("the one that came late was to join")
 		}
 	})
@@ -149,7 +149,7 @@ func TestTwoClustersMeet(t *testing.T) {
 		c.Heal()
 		c.Until(within(t, 2*time.Minute), "all tell of two clusters", func() bool {
 			for _, name := range c.Running() {
-				if !why(c.Member(name), "conflict_two_clusters", first.String(), second.String()) || !c.Member(name).Saw("conflict_two_clusters") {
+				if !why(c.Member(name), "conflict_two_clusters", first.String(), second.String()) || !saw(c.Member(name), "conflict_two_clusters") {
 					return false
 				}
 			}

@@ -60,7 +60,7 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 		c.Start()
 		c.Ready(t.Context())
 		checkOneCluster(t, c)
-		if n1 := c.Member("n1"); n1.Saw("joined") || !c.Member("j1").Saw("joined") || !c.Member("j2").Saw("joined") {
+		if n1 := c.Member("n1"); n1.Saw("joined") || !saw(c.Member("j1"), "joined") || !saw(c.Member("j2"), "joined") {
 			t.Error("the founders were to found, the joiners to join")
 		}
 	})
@@ -173,7 +173,7 @@ func TestLateNodeMeetsFormedCluster(t *testing.T) {
 		propose(t, c.Leader(ctx), "a")
 		time.Sleep(shortened(10 * time.Minute))
 		n4 := c.Join(ctx, "n4")
-		if !n4.Saw("joined") || n4.Saw("founded") {
+		if !saw(n4, "joined") || n4.Saw("founded") {
 			t.Errorf("n4 did not join: %v", n4.Events())
 		}
 		old := id(c.Member("n3"))
@@ -209,11 +209,11 @@ func TestWrongClusterContact(t *testing.T) {
 			time.Sleep(time.Minute)
 			x1 := c.Member("x1")
 			checkNoCluster(t, x1)
-			if !x1.Saw("peer_refused") && len(x1.Why()) == 0 {
+			if !saw(x1, "peer_refused") && len(x1.Why()) == 0 {
 				t.Error("x1 doesn't say why it can't join")
 			}
 			t.Log(c.Describe())
-			if !c.Leader(t.Context()).Saw("peer_refused") && !c.Member("n1").Saw("peer_refused") {
+			if !saw(c.Leader(t.Context()), "peer_refused") && !saw(c.Member("n1"), "peer_refused") {
 				t.Error("the cluster does not tell whom it refused")
 			}
 			propose(t, c.Leader(t.Context()), "a")

@@ -62,7 +62,7 @@ func TestHundredJoinsAtOnce(t *testing.T) {
 		c.Until(ctx, "all that did not crash have joined", func() bool {
 			watch()
 			for _, name := range live {
-				if !c.Member(name).Saw("joined") {
+				if !saw(c.Member(name), "joined") {
 					return false
 				}
 			}

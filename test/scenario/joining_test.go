@@ -107,7 +107,7 @@ func TestEmptyLogJoiner(t *testing.T) {
 		proposeMany(t, c.Leader(ctx), "a", 20, 10)
 		for _, name := range []string{"n4", "n5"} {
 			m := c.Join(within(t, 10*time.Second), name)
-			if !m.Saw("snapshot_installed") {
+			if !saw(m, "snapshot_installed") {
 				t.Errorf("%s has its state without a snapshot: %v", name, m.Events())
 			}
 			c.Agree(ctx)

@@ -239,3 +239,10 @@ func countApplied(m *mustertest.Member) map[string]int {
 	}
 	return counts
 }
+
+// saw is like m.Saw, but first lets m deliver its pending events. An event is delivered after the state
+// that it describes has become visible. The test must run in virtual time.
+func saw(m *mustertest.Member, kind string) bool {
+	time.Sleep(time.Nanosecond) // returns when all other goroutines are blocked
+	return m.Saw(kind)
+}

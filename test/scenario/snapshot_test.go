@@ -50,7 +50,7 @@ func TestLogCompactedNeedsSnapshot(t *testing.T) {
 		c.Ready(within(t, 20*time.Second), away.Name)
 		n4 := c.Join(within(t, 20*time.Second), "n4")
 		for _, m := range []*mustertest.Member{c.Member(away.Name), n4} {
-			if !m.Saw("snapshot_installed") {
+			if !saw(m, "snapshot_installed") {
 				t.Errorf("%s has installed no snapshot", m.Name)
 			}
 		}
