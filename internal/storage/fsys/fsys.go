@@ -54,10 +54,13 @@ type File interface {
 	SyncData() error
 }
 
-// Usage is the space of a disk, in bytes.
+// Usage is the space of a disk, in bytes and in inodes.
 type Usage struct {
 	Free  uint64 // available to this user
 	Total uint64
+
+	FreeInodes uint64 // number of files and directories that can still be created
+	Inodes     uint64 // 0 if the file system has no such limit
 }
 
 type contextKey struct{}

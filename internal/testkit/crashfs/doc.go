@@ -12,6 +12,7 @@
 //     completely or not at all.
 //   - Of an unsynced write, any of the sectors of [SectorSize] bytes may survive.
 //     Unsynced changes of names may also survive in any order, as POSIX allows.
+//   - A disk can have a size in bytes and inodes, see [Capacity].
 //   - A failed sync loses the data for good, as on Linux. The data can still be read,
 //     but later successful syncs don't write it.
 //

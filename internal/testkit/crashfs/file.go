@@ -31,6 +31,7 @@ func (f *file) Close() error {
 		return pathError("close", f.name, fs.ErrClosed)
 	}
 	f.closed = true
+	delete(f.fs.files, f)
 	return nil
 }
 
@@ -94,6 +95,9 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 		return 0, pathError("write", f.name, syscall.EBADF)
 	case off < 0:
 		return 0, pathError("write", f.name, fs.ErrInvalid)
+	}
+	if fits := f.fits(n, off); fits < n {
+		n, fault = fits, pathError("write", f.name, syscall.ENOSPC)
 	}
 	f.fs.clock++
 	f.node.mod = f.fs.clock

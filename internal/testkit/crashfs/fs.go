@@ -25,13 +25,16 @@ type FS struct {
 	clock int64 // logical time, one tick per change
 	next  int64 // of change.id
 	locks map[*node]bool
+	files map[*file]bool // those that are open
+
+	capacity Capacity
 }
 
 var _ fsys.FS = (*FS)(nil)
 
 // New returns an empty file system.
 func New() *FS {
-	return &FS{root: &node{dir: true, mode: 0o755}, locks: map[*node]bool{}}
+	return &FS{root: &node{dir: true, mode: 0o755}, locks: map[*node]bool{}, files: map[*file]bool{}}
 }
 
 func pathError(op, name string, err error) error { return &os.PathError{Op: op, Path: name, Err: err} }
@@ -99,8 +102,11 @@ func (f *FS) create(op, name string) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if old := lookup(dir.names, base); old != nil && old.dir {
+	switch old := lookup(dir.names, base); {
+	case old != nil && old.dir:
 		return nil, pathError(op, name, syscall.EISDIR)
+	case old == nil && !f.hasInode(name):
+		return nil, pathError(op, name, syscall.ENOSPC)
 	}
 	n := &node{mode: 0o644, mod: f.clock}
 	dir.apply(f.rebind(base, n))
@@ -112,7 +118,9 @@ func (f *FS) Create(name string) (fsys.File, error) {
 	var file *file
 	err := f.change(Op{Kind: Create, Name: name}, func() error {
 		n, err := f.create("create", name)
-		file = f.open(name, n, true)
+		if err == nil {
+			file = f.open(name, n, true)
+		}
 		return err
 	})
 	if err != nil {
@@ -134,6 +142,8 @@ func (f *FS) OpenReadWrite(name string) (fsys.File, error) {
 	case n.dir:
 		return nil, pathError("open", name, syscall.EISDIR)
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return f.open(name, n, true), nil
 }
 
@@ -152,7 +162,9 @@ func (f *FS) Open(name string) (fsys.File, error) {
 func (f *FS) OpenDir(name string) (fsys.File, error) { return f.Open(name) }
 
 func (f *FS) open(name string, n *node, writable bool) *file {
-	return &file{fs: f, name: name, node: n, writable: writable}
+	opened := &file{fs: f, name: name, node: n, writable: writable}
+	f.files[opened] = true
+	return opened
 }
 
 // Link gives a file another name.
@@ -276,6 +288,9 @@ func (f *FS) mkdir(name string, perm os.FileMode) error {
 	if err != nil || lookup(dir.names, base) != nil {
 		return err
 	}
+	if !f.hasInode(name) {
+		return pathError("mkdir", name, syscall.ENOSPC)
+	}
 	dir.apply(f.rebind(base, &node{dir: true, mode: perm, mod: f.clock}))
 	return nil
 }
@@ -343,9 +358,4 @@ func (f *FS) Stat(name string) (fs.FileInfo, error) {
 		return nil, err
 	}
 	return newInfo(path.Base(path.Clean("/"+name)), n), nil
-}
-
-// Usage implements fsys.FS. It reports an empty disk of 1 TiB.
-func (*FS) Usage(string) (fsys.Usage, error) {
-	return fsys.Usage{Free: 1 << 40, Total: 1 << 40}, nil
 }
