@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
 	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
+	"github.com/musterhq/muster/internal/etcd/storehook"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -129,10 +130,10 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	m := metrics.New(cfg.Metrics == "extensive")
-	store := kv.New(kv.Options{
+	store := kv.New(storehook.Options(ctx, kv.Options{
 		CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied,
-	})
+	}))
 	cb := &callbacks{metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
@@ -142,7 +143,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
 	ctx = cfg.Tracing.nodeContext(ctx)
-	node, err := muster.Start(ctx, nc, store)
+	node, err := muster.Start(ctx, nc, storehook.Machine(ctx, store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
 	}
