@@ -43,7 +43,7 @@ var allowed = map[string]string{
 	"sharedport":        small + public,
 	"mustertest":        small + public + "internal/network/transport",
 	"examples":          public,
-	"internal/testkit":  public + "kv internal",
+	"internal/testkit":  public + "kv server internal",
 	"cmd/mustersim":     "internal/testkit/sim",
 	"test":              public + "internal/testkit",
 

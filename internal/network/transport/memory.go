@@ -65,6 +65,14 @@ func (m *Memory) Block(from, to string) {
 	m.reachabilityChangedLocked()
 }
 
+// Unblock undoes Block. It resets connections that have lost bytes and would go on without them.
+func (m *Memory) Unblock(from, to string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.blocked, [2]string{from, to})
+	m.reachabilityChangedLocked()
+}
+
 // Heal ends all partitions and blocks. It resets connections that have lost bytes.
 func (m *Memory) Heal() {
 	m.mu.Lock()

@@ -1,0 +1,74 @@
+package servertest
+
+import (
+	"context"
+	"net"
+	"time"
+)
+
+// Listen implements muster.Network.
+func (p *process) Listen(addr string) (net.Listener, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ended() {
+		return nil, ErrKilled
+	}
+	l, err := p.host.c.Net.Node(p.host.Name).Listen(addr)
+	if err != nil {
+		return nil, err
+	}
+	p.listeners = append(p.listeners, l)
+	return slowListener{l, p}, nil
+}
+
+// Dial implements muster.Network.
+func (p *process) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := p.host.c.Net.Node(p.host.Name).Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	if p.ended() { // the next process has brought the host up again
+		conn.Close()
+		return nil, ErrKilled
+	}
+	return slowConn{conn, p}, nil
+}
+
+type slowListener struct {
+	net.Listener
+	p *process
+}
+
+func (l slowListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return slowConn{conn, l.p}, nil
+}
+
+// slowConn is a connection with the latency and the bandwidth of its host. It delays reads and not writes,
+// because writers often hold a mutex.
+type slowConn struct {
+	net.Conn
+	p *process
+}
+
+func (c slowConn) Read(b []byte) (int, error) {
+	rate := c.p.host.bytesPerSecond.Load()
+	if rate > 0 {
+		b = b[:min(int64(len(b)), rate/20+1)]
+	}
+	n, err := c.Conn.Read(b)
+	var delay time.Duration
+	if n > 0 && n < len(b) { // after a full read, more bytes have usually arrived already
+		delay = time.Duration(c.p.host.latency.Load())
+	}
+	if rate > 0 {
+		delay += time.Duration(n) * time.Second / time.Duration(rate)
+	}
+	if delay > 0 {
+		time.Sleep(delay)
+	}
+	return n, err
+}
