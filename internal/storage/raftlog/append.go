@@ -7,7 +7,8 @@ import (
 )
 
 // Append stores the batches in order with one write, and syncs once if any of
-// them has Sync set. Readers see either all of the batches or none.
+// them has Sync set. Readers see either all of the batches or none. A new term
+// or vote takes a second sync, of the summary.
 //
 // Append returns [ErrTooLarge], or another error, without changing the log if the batches
 // are too large or invalid: for example, if there is a gap before the first entry. A
@@ -47,6 +48,9 @@ func (l *Log) Append(bs []Batch) error {
 		if reset && l.w.synced == l.w.off {
 			_ = l.removeBefore(l.x.firstNeeded(l.w.seg.number)) // the next Open removes what is left
 		}
+	}
+	if sync {
+		return l.updateSummary(false)
 	}
 	return nil
 }

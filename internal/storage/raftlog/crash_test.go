@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -42,7 +43,11 @@ func (v *life) batch(m model) Batch {
 		b.Entries = run(last+1, m.hard.GetTerm()+1, 1+v.rng.IntN(4), v.rng.IntN(250))
 	}
 	if v.rng.IntN(3) > 0 || b.Entries == nil {
-		b.HardState = hard(m.hard.GetTerm()+v.rng.Uint64N(2), v.rng.Uint64N(4), first)
+		term, vote := m.hard.GetTerm()+v.rng.Uint64N(2), v.rng.Uint64N(4)
+		if term == m.hard.GetTerm() {
+			vote = cmp.Or(m.hard.GetVote(), vote) // a vote is never taken back
+		}
+		b.HardState = hard(term, vote, first)
 	}
 	b.Sync = v.rng.IntN(2) == 0
 	return b

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -37,7 +36,7 @@ func damageable(t *testing.T) (*crashfs.FS, *Log, []model) {
 // eachFlip opens the log with one bit of its segments flipped, each in turn,
 // and returns how many there were.
 func eachFlip(t *testing.T, fs *crashfs.FS, f func(name string, off int64, l *Log, err error)) (flips int) {
-	names, err := fs.List(dir)
+	names, err := segments(fs)
 	must(t, err)
 	for _, name := range names {
 		path := dir + "/" + name
@@ -104,7 +103,7 @@ func TestBitFlipsAfterClose(t *testing.T) {
 	}
 }
 
-// After a crash a flip in the very last record passes for a torn tail.
+// After a crash a flip in the very last record drops that record, and leaves a doubt.
 // Everything else is refused or harmless.
 func TestBitFlipsAfterCrash(t *testing.T) {
 	fs, l, states := damageable(t)
@@ -119,7 +118,7 @@ func TestBitFlipsAfterCrash(t *testing.T) {
 		case err != nil:
 			checkRefusal(t, path, off, err)
 		case whole.diff(l) == "":
-		case path == lastPath && off >= last && cut.diff(l) == "":
+		case path == lastPath && off >= last && cut.diff(l) == "" && l.Doubt() != Doubt{}:
 			cuts++
 		default:
 			t.Fatalf("flip at %s %d: silently wrong: %s", path, off, whole.diff(l))
@@ -134,7 +133,7 @@ func TestBitFlipsAfterCrash(t *testing.T) {
 func TestMissingFiles(t *testing.T) {
 	fs, l, _ := damageable(t)
 	must(t, l.Close())
-	names, err := fs.List(dir)
+	names, err := segments(fs)
 	must(t, err)
 	for _, name := range names[:len(names)-1] {
 		img := fs.Kill()
@@ -151,12 +150,11 @@ func TestMissingFiles(t *testing.T) {
 	}
 }
 
-// A cut file is refused, unless it is the newest: its end can't be missed. The
-// log is then what it was after some append.
+// A cut file is refused, unless it is the newest. The log then knows that its end is lost.
 func TestTruncatedFiles(t *testing.T) {
 	fs, l, states := damageable(t)
 	must(t, l.Close())
-	names, err := fs.List(dir)
+	names, err := segments(fs)
 	must(t, err)
 	for k, name := range names {
 		path := dir + "/" + name
@@ -172,11 +170,7 @@ func TestTruncatedFiles(t *testing.T) {
 				}
 				continue
 			}
-			from := 0
-			if k < len(names)-1 {
-				from = len(states) - 1 // only zeros were cut
-			}
-			if !slices.ContainsFunc(states[from:], func(m model) bool { return m.diff(l) == "" }) {
+			if known := k == len(names)-1 && l.Doubt().Damaged; !known && states[len(states)-1].diff(l) != "" {
 				t.Fatalf("%s of %d bytes: silently wrong", name, n)
 			}
 		}

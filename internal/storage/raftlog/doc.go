@@ -72,6 +72,29 @@
 // damage.
 //
 // Some damage can't be told from an incomplete record: that of the last synced
-// record, if the process died before the next Append, and the loss of the end of
-// the newest file. A clean [Log.Close] therefore writes one more record.
+// records, if the process died before the next Append, and the loss of the end of
+// the newest file. A clean [Log.Close] therefore writes one more record. And
+// whenever Open ignores a record, or finds that one is missing, it keeps a [Doubt]:
+// the record may have been acknowledged.
+//
+// # The summary
+//
+// The file .summary holds what must outlive the end of the newest segment: the
+// term, the vote, the Doubt, and the sequence number of a synced record. It is
+// written after each sync of a segment. But a new sequence number alone is not
+// synced, so after a power failure that number may be old. Earlier releases ignore
+// the file.
+//
+// It has two copies of 64 bytes, at the offsets 0 and 4096. The valid copy with the
+// higher count is the newer one. The copy that was synced last is never written.
+//
+//	+--------------+--------------+-----------------------------+
+//	| sum        4 | version    4 | count                     8 |
+//	+--------------+--------------+-----------------------------+
+//	| sequence                  8 | term                      8 |
+//	+-----------------------------+-----------------------------+
+//	| vote                      8 | term of the doubt         8 |
+//	+-----------------------------+-----------+-----------------+
+//	| index of the doubt        8 | damaged 1 | zero          7 |
+//	+-----------------------------+-----------+-----------------+
 package raftlog

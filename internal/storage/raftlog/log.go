@@ -104,10 +104,12 @@ type Log struct {
 	w       writer
 	buf     []byte     // the record to be written
 	pending []location // of the entries in buf
+	summary summaryFile
 
 	mu       sync.RWMutex // never held during I/O
 	x        index
 	cache    cache
+	doubt    Doubt
 	segments []*segment // oldest first, the last is the current one; nil after Close
 	err      error      // ErrFailed or ErrClosed, once nothing more is accepted
 }
@@ -133,6 +135,7 @@ func Open(dir string, opt Options) (*Log, error) {
 	for _, s := range l.segments {
 		s.release()
 	}
+	l.summary.close()
 	if _, corrupt := errors.AsType[*CorruptError](err); corrupt {
 		return nil, err
 	}
@@ -200,6 +203,7 @@ func (l *Log) Close() error {
 	for _, s := range segments {
 		s.release()
 	}
+	l.summary.close()
 	return err
 }
 

@@ -83,7 +83,7 @@ func TestRecovery(t *testing.T) {
 	step(Batch{Entries: run(101, 4, 3, 10), Sync: true})
 	step(Batch{Reset: &Mark{50, 3}, Entries: run(51, 3, 2, 10), HardState: hard(4, 0, 50), Sync: true}) // backwards
 	must(t, l.Close())
-	if names, err := fs.List(dir); err != nil || len(names) > 3 {
+	if names, err := segments(fs); err != nil || len(names) > 3 {
 		t.Errorf("restarts pile up files: %v %v", names, err)
 	}
 }
@@ -101,7 +101,7 @@ func TestRestartsLeaveFewFiles(t *testing.T) {
 		l = open(t, small(fs))
 		want.check(t, l)
 	}
-	names, err := fs.List(dir)
+	names, err := segments(fs)
 	must(t, err)
 	if len(names) > 2 {
 		t.Errorf("after 20 restarts: %v", names)
@@ -149,6 +149,10 @@ func TestOneWriteOneSync(t *testing.T) {
 		want := "write, sync data"
 		if l.w.off > size { // zeros extend the file
 			want = "write, write, sync data"
+		}
+		want += ", write" // the summary
+		if i == 0 {
+			want += ", sync data" // the term is new
 		}
 		if got := strings.Join(ops, ", "); got != want {
 			t.Fatalf("append %d: %s", i, got)
@@ -289,11 +293,11 @@ func TestCompaction(t *testing.T) {
 	}
 	must(t, l.Compact(40))
 	must(t, l.Append([]Batch{{Entries: run(41, 9, 1, 5), Sync: true}}))
-	if names, _ := fs.List(dir); len(names) > 2 {
+	if names, _ := segments(fs); len(names) > 2 {
 		t.Errorf("an empty log of %d files", len(names))
 	}
 	sum := int64(0)
-	names, err := fs.List(dir)
+	names, err := segments(fs)
 	must(t, err)
 	for _, n := range names {
 		info, err := fs.Stat(dir + "/" + n)

@@ -33,6 +33,9 @@ func (l *Log) recover() error {
 		if err := fsys.SyncAncestors(l.opt.FS, l.dir); err != nil {
 			return err
 		}
+		if err := l.createSummary(); err != nil {
+			return err
+		}
 		return l.startSegment(1, 1, begin{}, nil)
 	}
 	chain, err := l.openChain(numbers)
@@ -52,6 +55,9 @@ func (l *Log) recover() error {
 		file := filepath.Join(l.dir, segmentName(chain[0].begin.prev))
 		return &CorruptError{File: file, Reason: fmt.Sprintf("the file is missing, and with it entries from %d to %d",
 			missing.Index+1, l.x.mark.Index)}
+	}
+	if err := l.recoverDoubt(&s); err != nil {
+		return err
 	}
 	if l.opt.Accept != nil {
 		if err := l.opt.Accept(l.x.last()); err != nil {
@@ -261,7 +267,13 @@ func (l *Log) continueAfter(newest link, s scanner, numbers []uint32) error {
 	if newest.seg.number == math.MaxUint32 {
 		return fmt.Errorf("no segment number is left after %s", newest.seg.path)
 	}
+	if err := l.createSummary(); err != nil {
+		return err
+	}
 	if err := l.startSegment(newest.seg.number+1, s.seq, b, copied); err != nil {
+		return err
+	}
+	if err := l.writeSummary(false); err != nil {
 		return err
 	}
 	return l.removeUnneeded(b.prev, numbers)

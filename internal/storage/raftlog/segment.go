@@ -150,6 +150,9 @@ func (l *Log) writeLastMark() error {
 	if err := l.sync(); err != nil || l.w.off == l.w.start {
 		return err
 	}
+	if err := l.updateSummary(true); err != nil {
+		return err
+	}
 	l.buf = beginRecord(l.buf[:0])
 	if err := l.writeRecord(); err != nil {
 		return err
@@ -166,7 +169,7 @@ func (l *Log) rotate() error {
 	if err := l.startSegment(l.w.seg.number+1, l.w.seq, b, nil); err != nil {
 		return l.fail(fmt.Errorf("begin segment: %w", err))
 	}
-	return nil
+	return l.updateSummary(true) // only the summary can show that the newest segment is lost
 }
 
 // startSegment creates a segment and makes it the current one. The segment's first record

@@ -1,0 +1,146 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/fsys"
+)
+
+// The package documentation describes the format of the summary file.
+const (
+	summaryName    = ".summary"
+	summaryVersion = 1
+	summarySize    = 64   // of one copy
+	summaryStride  = 4096 // distance between the two copies, so that they share no sector
+)
+
+// summary holds the facts that must outlive damage at the end of the newest segment.
+type summary struct {
+	seq        uint64 // sequence number of a record that was synced; later records may be synced too
+	term, vote uint64 // of the hard state
+	doubt      Doubt
+}
+
+// encode writes s to b, which has summarySize bytes. Of two copies, the one with the higher count is newer.
+func (s summary) encode(b []byte, count uint64) {
+	clear(b)
+	le.PutUint32(b[4:], summaryVersion)
+	for i, v := range [...]uint64{count, s.seq, s.term, s.vote, s.doubt.Term, s.doubt.Index} {
+		le.PutUint64(b[8+8*i:], v)
+	}
+	if s.doubt.Damaged {
+		b[56] = 1
+	}
+	le.PutUint32(b, checksum(b[4:]))
+}
+
+// decodeSummary decodes one copy. The count is 0 if the copy is invalid.
+func decodeSummary(b []byte) (s summary, count uint64) {
+	if le.Uint32(b) != checksum(b[4:]) || le.Uint32(b[4:]) != summaryVersion {
+		return summary{}, 0
+	}
+	return summary{
+		seq:   le.Uint64(b[16:]),
+		term:  le.Uint64(b[24:]),
+		vote:  le.Uint64(b[32:]),
+		doubt: Doubt{Term: le.Uint64(b[40:]), Index: le.Uint64(b[48:]), Damaged: b[56] == 1},
+	}, le.Uint64(b[8:])
+}
+
+// restoreVote returns hard with the term and the vote of s, if hard is older.
+func (s summary) restoreVote(hard *raftpb.HardState) *raftpb.HardState {
+	if s.term > hard.GetTerm() || s.term == hard.GetTerm() && s.vote != 0 && hard.GetVote() == 0 {
+		return &raftpb.HardState{Term: new(s.term), Vote: new(s.vote), Commit: new(hard.GetCommit())}
+	}
+	return hard
+}
+
+// summaryFile is the open summary file. Only the goroutine that appends uses it.
+type summaryFile struct {
+	file  fsys.File // nil in a read-only log
+	saved summary   // as last written
+	count uint64    // of the last write
+	next  int64     // offset of the copy that is written next; the other copy is synced
+	buf   [summarySize]byte
+}
+
+func (f *summaryFile) close() {
+	if f.file != nil {
+		_ = f.file.Close() // all that has to be durable was synced
+		f.file = nil
+	}
+}
+
+// readSummary returns the newest valid copy in the summary file. The result is zero if there is none,
+// as in a log of an earlier release.
+func (l *Log) readSummary() (newest summary, err error) {
+	f, err := l.opt.FS.Open(filepath.Join(l.dir, summaryName))
+	if errors.Is(err, os.ErrNotExist) || diskio.IsLost(err) {
+		return summary{}, nil
+	}
+	if err != nil {
+		return summary{}, err
+	}
+	defer f.Close()
+	var highest uint64
+	for _, off := range []int64{0, summaryStride} {
+		b := make([]byte, summarySize)
+		if _, err := f.ReadAt(b, off); err != nil && !errors.Is(err, io.EOF) && !diskio.IsLost(err) {
+			return summary{}, fmt.Errorf("read %s: %w", summaryName, err)
+		}
+		if s, count := decodeSummary(b); count > highest {
+			newest, highest = s, count
+		}
+	}
+	return newest, nil
+}
+
+// createSummary durably replaces the summary file. It must precede the new segment with which Open
+// discards the end of the log: afterwards only the summary shows that entries may be missing.
+func (l *Log) createSummary() error {
+	// What Open has read from the segments may not be synced before the new segment exists.
+	s := summary{term: l.summary.saved.term, vote: l.summary.saved.vote, doubt: l.doubt}
+	b := make([]byte, summaryStride+summarySize)
+	s.encode(b[:summarySize], 1)
+	copy(b[summaryStride:], b[:summarySize])
+	f, err := l.createFile(filepath.Join(l.dir, summaryName), b)
+	l.summary = summaryFile{file: f, saved: s, count: 1}
+	return err
+}
+
+// updateSummary is like writeSummary, but an error makes the log fail.
+func (l *Log) updateSummary(sync bool) error {
+	if err := l.writeSummary(sync); err != nil {
+		return l.fail(err)
+	}
+	return nil
+}
+
+// writeSummary records that all records are synced. It syncs the summary if sync is set, or if the term,
+// the vote or the doubt has changed. So an ordinary append costs no second sync.
+func (l *Log) writeSummary(sync bool) error {
+	l.endDoubtIfCovered()
+	f := &l.summary
+	s := summary{seq: f.saved.seq, term: l.x.hard.GetTerm(), vote: l.x.hard.GetVote(), doubt: l.doubt}
+	sync = sync || s != f.saved
+	s.seq = l.w.seq - 1
+	f.count++
+	s.encode(f.buf[:], f.count)
+	err := l.opt.Room.Retry(func() error {
+		_, err := f.file.WriteAt(f.buf[:], f.next)
+		return err
+	})
+	if err == nil && sync {
+		err = f.file.SyncData()
+		f.next = summaryStride - f.next // a crash during a later write must not destroy this copy
+	}
+	f.saved = s
+	return err
+}

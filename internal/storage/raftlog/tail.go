@@ -1,0 +1,172 @@
+package raftlog
+
+import (
+	"bytes"
+	"slices"
+)
+
+// A crash during a write leaves zeros in place of some sectors of a record, or of their ends. Damage
+// can leave the same, so zeros prove nothing: they may even hide later records. But a crash leaves no
+// other wrong bytes. This file looks for such bytes.
+
+// sectorSize is the smallest unit in which a disk writes.
+const sectorSize = 512
+
+// tail describes what follows the last valid record of the newest segment.
+type tail struct {
+	empty   bool // there are only zeros
+	damaged bool // a crash can't explain the bytes
+	known   bool // there is exactly one record, with one wrong byte
+	last    Mark // if known: the last entry of that record, or zero if it has none
+}
+
+// examineTail examines the bytes after the last valid record, at which s has stopped.
+func (s *scanner) examineTail() (tail, error) {
+	end, err := s.endOfData()
+	if err != nil || end == s.off {
+		return tail{empty: true}, err
+	}
+	if s.limit-s.off <= recordHead {
+		return tail{}, nil
+	}
+	// The byte after the header is the type of an item, so it is zero only if the write ended before it.
+	b, err := s.bytes(s.off, recordHead+1)
+	if err != nil {
+		return tail{}, err
+	}
+	head := span{s.off, slices.Clone(b)}
+	h, intact := parseHeader(head.b, s.seg.number, s.off)
+	if !intact {
+		var at int
+		if h, at = correctHeader(head, s.seg.number); at < 0 || head.cut(at, at+1) {
+			return tail{damaged: !head.cut(0, recordHead)}, nil
+		}
+	}
+	start := s.off + recordHead
+	if int64(h.length) > s.limit-start {
+		return tail{damaged: !intact}, nil
+	}
+	if b, err = s.bytes(start, int(h.length)); err != nil {
+		return tail{}, err
+	}
+	payload := span{start, slices.Clone(b)}
+	damaged := !intact || payload.hasDamagedEntry()
+	if checksum(payload.b) == h.sum && intact {
+		return tail{}, nil // the record has the wrong sequence number
+	}
+	if checksum(payload.b) != h.sum && !payload.correct(h.sum) {
+		return tail{damaged: damaged}, nil
+	}
+	// The correction is wrong with a small probability, so the content only serves to limit the loss.
+	last, ok := lastEntry(payload.b)
+	return tail{damaged: true, known: ok && end <= start+int64(h.length), last: last}, nil
+}
+
+// endOfData returns the offset after the last byte that is not zero, or s.off if that is higher.
+func (s *scanner) endOfData() (int64, error) {
+	for end := s.limit; end > s.off; {
+		n := min(end-s.off, aheadBytes)
+		end -= n
+		b, err := s.bytes(end, int(n))
+		if err != nil {
+			return 0, err
+		}
+		if !bytes.Equal(b, zeros[:n]) {
+			return end + int64(len(bytes.TrimRight(b, "\x00"))), nil
+		}
+	}
+	return s.off, nil
+}
+
+// span is a copy of the bytes of a segment at an offset.
+type span struct {
+	off int64
+	b   []byte
+}
+
+// sectorEnd returns the index in p.b at which the sector with p.b[i] ends, or len(p.b) if that is lower.
+func (p span) sectorEnd(i int) int {
+	return min(len(p.b), i+sectorSize-int((p.off+int64(i))%sectorSize))
+}
+
+// cut reports whether an incomplete write may have changed p.b[from:to]: whether one of those bytes
+// is zero, and so is the rest of its sector.
+func (p span) cut(from, to int) bool {
+	for i := from; i < to; i = p.sectorEnd(i) {
+		end := p.sectorEnd(i)
+		if allZero(p.b[min(end, to)-1 : end]) {
+			return true
+		}
+	}
+	return false
+}
+
+// allZero reports whether b, which is not longer than a sector, has only zeros.
+func allZero(b []byte) bool { return bytes.Equal(b, zeros[:len(b)]) }
+
+// hasDamagedEntry reports whether the payload p has an invalid entry that no incomplete write explains.
+func (p span) hasDamagedEntry() bool {
+	for at := 0; at < len(p.b); {
+		it, size, err := parseItem(p.b[at:])
+		if err != nil {
+			return it.kind == itemEntry && size > 0 && !p.cut(at, at+size)
+		}
+		at += size
+	}
+	return false
+}
+
+// correctHeader looks for a change of one byte that makes p begin with a valid header. It returns that
+// header and the index of the byte, or -1.
+func correctHeader(p span, segment uint32) (header, int) {
+	b := slices.Clone(p.b)
+	for at := range recordHead {
+		for range 256 { // the last round restores the byte
+			b[at]++
+			if h, ok := parseHeader(b, segment, p.off); ok {
+				return h, at
+			}
+		}
+	}
+	return header{}, -1
+}
+
+// correct changes one byte of the payload p so that its checksum is sum, and reports whether that was
+// possible. It changes nothing that an incomplete write explains.
+func (p span) correct(sum uint32) bool {
+	for i := 0; i < len(p.b); i = p.sectorEnd(i) {
+		if allZero(p.b[i:p.sectorEnd(i)]) {
+			return false // in a long record, some byte would fit by chance
+		}
+	}
+	var byTopByte [256]byte
+	for i, v := range castagnoli {
+		byTopByte[v>>24] = byte(i)
+	}
+	// A CRC is linear: the difference of two sums is the sum of the difference of their data. So
+	// computing it backwards leads to a value of one byte at the place of a single wrong byte.
+	diff := checksum(p.b) ^ sum
+	for at := len(p.b) - 1; at >= 0; at-- {
+		i := byTopByte[diff>>24]
+		if diff = (diff^castagnoli[i])<<8 | uint32(i); diff < 256 && !p.cut(at, at+1) {
+			p.b[at] ^= byte(diff)
+			return true
+		}
+	}
+	return false
+}
+
+// lastEntry returns the entry with which a log ends after the record with the given payload, or zero if
+// the record has neither entries nor a reset. It returns false if the payload is invalid.
+func lastEntry(payload []byte) (last Mark, ok bool) {
+	err := eachItem(payload, func(it item) error {
+		switch it.kind {
+		case itemEntry:
+			last = Mark{Index: it.entry.index, Term: it.entry.term}
+		case itemReset:
+			last = it.mark
+		}
+		return nil
+	})
+	return last, err == nil
+}
