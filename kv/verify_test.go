@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -55,6 +56,7 @@ func TestVerifyCoversEveryByteOfATable(t *testing.T) {
 }
 
 // Whatever meets a damaged table gets an error instead of ending the process, and the node is told.
+// The error must be the store's own, because Pebble's takes 20 s for each megabyte of the block.
 func TestEveryReaderReportsDamage(t *testing.T) {
 	apply := func(t *testing.T, s *Store, command []byte) error {
 		_, err := s.Apply(11, []statemachine.Entry{{Index: 11, Command: command}})
@@ -72,6 +74,20 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 		"compaction": func(t *testing.T, s *Store) error {
 			must(t, s.engine.Live().DB.Set(engine.StateKey, s.engine.Live().State.Load().Append(nil), pebble.NoSync))
 			return s.engine.Live().DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)
+		},
+		"watch": func(t *testing.T, s *Store) error {
+			w := s.NewWatches()
+			defer w.Close()
+			_, err := w.Add(1, WatchSpec{Key: []byte{0}, End: []byte{0}, From: 1})
+			for err == nil {
+				_, err = w.Next(t.Context())
+			}
+			return err
+		},
+		"scrub": func(_ *testing.T, s *Store) error {
+			err := s.Verify(fullSpeed)
+			s.engine.Fail(err) // as the node does
+			return err
 		},
 		"export": func(t *testing.T, s *Store) error {
 			_, err := s.Export(t.Context(), func(int) {})
@@ -95,15 +111,23 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 				s := openFilledStore(t, vfs.Default, dir, "", 0)
 				defer s.Close()
 				table, b := largestTable(t, dir)
-				if b[len(b)/2] ^= 1; how == "truncated" {
-					b = b[:len(b)/2]
+				f, err := os.OpenFile(table, os.O_WRONLY, 0)
+				must(t, err)
+				defer f.Close()
+				if how == "truncated" {
+					f.Truncate(int64(len(b) / 2))
+				} else {
+					f.WriteAt([]byte{b[len(b)/2] ^ 1}, int64(len(b)/2))
 				}
-				must(t, os.WriteFile(table, b, 0o600))
 				if err := read(t, s); !IsDamage(err) {
 					t.Fatalf("got %v, want damage", err)
 				}
-				if err := <-s.Damaged(); !errors.Is(err, statemachine.ErrDamaged) {
+				err = <-s.Damaged()
+				if !errors.Is(err, statemachine.ErrDamaged) || how == "changed" && !strings.Contains(err.Error(), "the block of") {
 					t.Errorf("Damaged: %v", err)
+				}
+				if _, err := s.Range(t.Context(), &pb.RangeRequest{Key: []byte{0}, KeysOnly: true}); !IsDamage(err) {
+					t.Errorf("the read of a health check: %v, want damage", err)
 				}
 			})
 		}

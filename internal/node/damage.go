@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/damage"
@@ -77,15 +78,23 @@ func (n *Node) repaired() {
 	n.emit(e)
 }
 
+// damagedPart returns the part of the data directory whose damage has caused an error, or "".
+func damagedPart(err error) datadir.Part {
+	_, corrupt := errors.AsType[*raftlog.CorruptError](err)
+	switch {
+	case corrupt || errors.Is(err, member.ErrLogIncomplete):
+		return datadir.PartLog
+	case errors.Is(err, statemachine.ErrDamaged):
+		return datadir.PartMachine
+	}
+	return ""
+}
+
 // recordStop returns the error of a node that stops because of cause. If cause is damage, it
 // records the damage for the next start, and adds [damage.ErrNeedsRepair].
 func (n *Node) recordStop(cause error) error {
-	_, corrupt := errors.AsType[*raftlog.CorruptError](cause)
-	incomplete, part := errors.Is(cause, member.ErrLogIncomplete), datadir.PartMachine
-	switch {
-	case corrupt || incomplete:
-		part = datadir.PartLog
-	case !errors.Is(cause, statemachine.ErrDamaged):
+	incomplete, part := errors.Is(cause, member.ErrLogIncomplete), damagedPart(cause)
+	if part == "" {
 		return cause
 	}
 	err := n.cfg.Journal.Update(func(r *damage.Record) {
@@ -101,6 +110,10 @@ func (n *Node) recordStop(cause error) error {
 func (n *Node) whyDamage() []event.Reason {
 	if r := n.damage.waiting.Load(); r != nil {
 		return []event.Reason{*r}
+	}
+	// Closing may take long, and Err returns nil until it has finished.
+	if cause := context.Cause(n.ctx); damagedPart(cause) != "" {
+		return []event.Reason{diagnose.DataDamagedRepairable(cause.Error())}
 	}
 	return n.cfg.Journal.Why()
 }

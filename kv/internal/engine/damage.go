@@ -3,7 +3,6 @@ package engine
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 	"syscall"
@@ -58,27 +57,5 @@ func (e *Engine) dataCorruption(info pebble.DataCorruptionInfo) {
 
 // Open implements vfs.FS.
 func (fs engineFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	f, err := fs.FS.Open(name, opts...)
-	if err != nil || !isTable(name) {
-		return f, err
-	}
-	return tableFile{File: f, e: fs.e, name: name}, nil
-}
-
-// tableFile is a table that the engine reads. It reports a truncated file and an unreadable
-// block as damage, which Pebble doesn't.
-type tableFile struct {
-	vfs.File
-	e    *Engine
-	name string
-}
-
-// ReadAt implements vfs.File.
-func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
-	n, err := f.File.ReadAt(b, off)
-	if n < len(b) && (err == io.EOF || diskio.IsLost(err)) {
-		err = damageIn(f.name, fmt.Errorf("read at byte %d: %w", off+int64(n), err))
-		f.e.Fail(err)
-	}
-	return n, err
+	return openChecked(fs.FS, name, fs.e.Fail, opts...)
 }

@@ -184,7 +184,12 @@ type Handle struct {
 
 // Acquire returns the current database. The caller must release it. Until the caller
 // calls DoneOpening or Release, later compactions delete nothing from disk.
+//
+// Acquire fails once the engine has met damage, so that no later read or health check succeeds.
 func (e *Engine) Acquire() (Handle, error) {
+	if err := e.Failure(); errors.Is(err, statemachine.ErrDamaged) {
+		return Handle{}, err
+	}
 	e.mu.RLock()
 	defer e.mu.RUnlock()
 	if e.live == nil {

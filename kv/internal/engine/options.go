@@ -127,7 +127,7 @@ func (l engineLog) Fatalf(format string, args ...any) {
 // Damage in that database is returned as an error, and does not stop the store.
 func (e *Engine) readOnlyOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS:            unlockedFS{e.FS},
+		FS:            readOnlyFS{e.FS},
 		Comparer:      mvcc.NewComparer(),
 		ReadOnly:      true,
 		DisableWAL:    true,
@@ -138,8 +138,13 @@ func (e *Engine) readOnlyOptions() *pebble.Options {
 	return o
 }
 
-// unlockedFS is a file system that creates no lock files.
-type unlockedFS struct{ vfs.FS }
+// readOnlyFS is the file system of a database that is only read. It creates no lock files.
+type readOnlyFS struct{ vfs.FS }
 
 // Lock implements vfs.FS.
-func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+func (readOnlyFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+
+// Open implements vfs.FS.
+func (fs readOnlyFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	return openChecked(fs.FS, name, nil, opts...)
+}

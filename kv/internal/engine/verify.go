@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage"
 	"github.com/cockroachdb/pebble/v2/record"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
@@ -123,7 +124,6 @@ func readFile(disk vfs.FS, name string) ([]byte, error) {
 // explains only an invalid last record. Without that record, the database is in an earlier state,
 // from which the log is applied again, or it lacks a table.
 func verifyManifest(b []byte) error {
-	const typeOffset, fullChunk = 6, 1 // in the header of a chunk; see package record
 	r, end := record.NewReader(bytes.NewReader(b), 0), 0
 	for skipRecord(r) {
 		end = int(r.Offset())
@@ -131,8 +131,8 @@ func verifyManifest(b []byte) error {
 	if end == 0 {
 		return errors.New("the first record is invalid")
 	}
-	for at := end + 1; at+typeOffset < len(b); at++ {
-		if b[at+typeOffset] == fullChunk && skipRecord(record.NewReader(bytes.NewReader(b[at:]), 0)) {
+	for at := end + 1; at < len(b); at++ {
+		if isFullChunk(b[at:]) {
 			return fmt.Errorf("the record at byte %d is invalid", end)
 		}
 	}
@@ -184,21 +184,12 @@ func (e *Engine) verifyTables(dir string, files []string, pace func(n int) error
 // ValidateBlockChecksums is not used, because it decompresses each block, and skips the blocks
 // that hold older versions of values.
 func (e *Engine) verifyTable(path string, pace func(n int) error) error {
-	f, err := e.FS.Open(path)
+	t, err := e.openTable(path)
 	if err != nil {
-		return readError(path, err)
+		return err
 	}
-	readable, err := sstable.NewSimpleReadable(f)
-	var r *sstable.Reader
-	if err == nil {
-		r, err = sstable.NewReader(context.Background(), readable, e.readOnlyOptions().MakeReaderOptions())
-	}
-	if err != nil {
-		closeQuietly(f)
-		return readError(path, err)
-	}
-	defer closeQuietly(r)
-	l, err := r.Layout() // NewReader and Layout verify the footer, the properties and the indexes
+	defer closeQuietly(t)
+	l, err := t.Layout() // NewReader and Layout verify the footer, the properties and the indexes
 	if err != nil {
 		return readError(path, err)
 	}
@@ -215,7 +206,7 @@ func (e *Engine) verifyTable(path string, pace func(n int) error) error {
 		if h.Length == 0 {
 			continue // the table has no such block
 		}
-		if h.Length > uint64(readable.Size()) {
+		if h.Length > uint64(t.file.Size()) {
 			return damageIn(path, fmt.Errorf("the block at byte %d is larger than the file", h.Offset))
 		}
 		n := int(h.Length) + block.TrailerLen
@@ -223,12 +214,39 @@ func (e *Engine) verifyTable(path string, pace func(n int) error) error {
 			return err
 		}
 		buf = slices.Grow(buf[:0], n)[:n]
-		if _, err := f.ReadAt(buf, int64(h.Offset)); err != nil {
+		if err := t.readBlock(buf, h); err != nil {
 			return readError(path, err)
-		}
-		if err := block.ValidateChecksum(block.ChecksumTypeCRC32c, buf, h); err != nil {
-			return damageIn(path, err)
 		}
 	}
 	return nil
+}
+
+// table is a table that is read without a database.
+type table struct {
+	*sstable.Reader
+	file objstorage.Readable
+}
+
+// openTable opens a table. Damage in it does not stop the store.
+func (e *Engine) openTable(path string) (table, error) {
+	f, err := readOnlyFS{e.FS}.Open(path)
+	if err != nil {
+		return table{}, readError(path, err)
+	}
+	var t table
+	if t.file, err = sstable.NewSimpleReadable(f); err == nil {
+		t.Reader, err = sstable.NewReader(context.Background(), t.file, e.readOnlyOptions().MakeReaderOptions())
+	}
+	if err != nil {
+		closeQuietly(f)
+	}
+	return t, readError(path, err)
+}
+
+// readBlock fills buf with a block and its trailer, and verifies the checksum.
+func (t table) readBlock(buf []byte, h block.Handle) error {
+	if err := t.file.ReadAt(context.Background(), buf, int64(h.Offset)); err != nil || len(buf) > maxUnchecked {
+		return err
+	}
+	return checkBlock(buf, int64(h.Offset))
 }

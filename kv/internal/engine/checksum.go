@@ -1,0 +1,86 @@
+package engine
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"io"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/storage/diskio"
+)
+
+// When a checksum doesn't match, Pebble flips each of the block's first 327,680 bits, and hashes the whole
+// block each time, only to add the position to its error. That takes 20 s for each megabyte of the block, and
+// no option turns it off. So the engine checks each block before Pebble gets it.
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// checksum returns Pebble's checksum of b: a CRC32C that is masked as in LevelDB.
+func checksum(b []byte) uint32 {
+	c := crc32.Checksum(b, castagnoli)
+	return (c>>15 | c<<17) + 0xa282ead8
+}
+
+// checkBlock returns an error unless b, which was read at the given offset of a table, ends with the checksum
+// of its other bytes.
+func checkBlock(b []byte, off int64) error {
+	if n := len(b) - crc32.Size; checksum(b[:n]) != binary.LittleEndian.Uint32(b[n:]) {
+		return fmt.Errorf("the block of %d bytes at byte %d has a checksum mismatch", len(b), off)
+	}
+	return nil
+}
+
+// isFullChunk reports whether b begins with a valid record of a manifest that consists of one chunk.
+// See Pebble's package record for the format.
+func isFullChunk(b []byte) bool {
+	const lengthOffset, typeOffset, fullChunk = 4, 6, 1
+	if len(b) <= typeOffset || b[typeOffset] != fullChunk {
+		return false
+	}
+	end := typeOffset + 1 + int(binary.LittleEndian.Uint16(b[lengthOffset:]))
+	return end <= len(b) && checksum(b[typeOffset:end]) == binary.LittleEndian.Uint32(b)
+}
+
+// openChecked opens a file for reading. If the file is a table, its reads report damage to onDamage, which may
+// be nil.
+func openChecked(disk vfs.FS, name string, onDamage func(error), opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := disk.Open(name, opts...)
+	if err != nil || !isTable(name) {
+		return f, err
+	}
+	return tableFile{File: f, name: name, onDamage: onDamage}, nil
+}
+
+// tableFile is a table that is open for reading. It verifies the checksums of blocks. It also reports a
+// truncated file and an unreadable block as damage, which Pebble doesn't.
+type tableFile struct {
+	vfs.File
+	name     string
+	onDamage func(error) // may be nil
+}
+
+// maxUnchecked is the size of the largest read that tableFile leaves to Pebble's check. Each of Pebble's reads
+// is one whole block with its checksum, except that of the footer, which is smaller than this.
+const maxUnchecked = 256
+
+// ReadAt implements vfs.File.
+func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
+	n, err := f.File.ReadAt(b, off)
+	var cause error
+	switch {
+	case n < len(b) && (err == io.EOF || diskio.IsLost(err)):
+		cause = fmt.Errorf("read at byte %d: %w", off+int64(n), err)
+	case n == len(b) && n > maxUnchecked:
+		cause = checkBlock(b, off)
+	}
+	if cause == nil {
+		return n, err
+	}
+	err = damageIn(f.name, cause)
+	if f.onDamage != nil {
+		f.onDamage(err)
+	}
+	return n, err
+}
