@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // Require makes the cluster require a feature; see muster.Node.Require.
@@ -22,6 +23,9 @@ func (n *Node) Require(ctx context.Context, f cluster.Feature) error {
 		var refused interface{ RefusalCode() string }
 		if !errors.As(err, &refused) || refused.RefusalCode() != wire.CodeNotRecorded {
 			return err
+		}
+		if err := wait.Sleep(ctx, n.cfg.Heartbeat); err != nil {
+			return withContext(ctx, fmt.Errorf("%w: %w", ErrUnknownOutcome, err))
 		}
 	}
 	return nil

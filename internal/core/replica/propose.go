@@ -19,8 +19,12 @@ type proposals struct {
 	inFlight  inFlight
 	led       uint64                    // last term that this member has led since it started; 0 if none
 	forwarded map[cluster.NodeID]uint64 // highest number that each follower has forwarded in that term
+	rejected  rejection                 // the last one that this member has received
 	group     []byte                    // buffer for the proposed entry, which raft copies
 }
+
+// rejection records when a leader rejected forwarded commands. Its term is 0 if none has.
+type rejection struct{ term, tick uint64 }
 
 type proposal struct {
 	id     wire.RequestID
@@ -127,9 +131,14 @@ func (r *Replica) reject(first wire.RequestID, count int, overloaded bool) {
 
 // HandleReject handles a leader's message that forwarded commands were not proposed.
 func (r *Replica) HandleReject(x wire.ForwardReject) {
-	if x.First.Origin == r.cfg.Self.ID {
-		r.reportDropped(r.proposals.inFlight.takeRange(x.First.Seq, x.First.Seq+x.Count), x.Overloaded)
+	if x.First.Origin != r.cfg.Self.ID {
+		return
 	}
+	dropped := r.proposals.inFlight.takeRange(x.First.Seq, x.First.Seq+x.Count)
+	if len(dropped) > 0 && !x.Overloaded {
+		r.proposals.rejected = rejection{dropped[0].term, r.tick}
+	}
+	r.reportDropped(dropped, x.Overloaded)
 }
 
 // needsLeadership reports whether only this member, as the leader, may propose w. Other
@@ -202,8 +211,14 @@ func (r *Replica) proposeGroup() {
 // entry.
 const maxKeptGroup = 2 << 20
 
+// forward sends the waiting commands to the leader. After a rejection it waits for the next tick
+// or the next leader: callers propose a rejected command again at once, and a leader that has
+// stepped down would reject it as fast.
 func (r *Replica) forward() {
 	p := &r.proposals
+	if p.rejected == (rejection{r.basic.GetTerm(), r.tick}) {
+		return
+	}
 	for len(p.waiting) > 0 && r.basic.Lead != raft.None && r.basic.Lead != uint64(r.cfg.Self.ID) {
 		n, _ := r.groupLen(p.waiting)
 		run := runLen(p.waiting[:n])
