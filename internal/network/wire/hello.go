@@ -89,6 +89,9 @@ type Hello struct {
 
 	Features cluster.Features `json:"features,omitempty"` // the features that the sender supports
 
+	Log      LogSummary `json:"log,omitzero"`       // of a member; earlier releases don't send it
+	Diverged Divergence `json:"diverged,omitempty"` // set if the sender has halted, because the members' logs differ
+
 	ApprovalByDefault bool `json:"approval_by_default,omitempty"` // see State in package member
 
 	// TLS says that the sender has TLS for its peers. An acceptor sets it while it also accepts plain text.
@@ -156,6 +159,8 @@ const (
 	RefusedNewGeneration RefusalCode = "new_generation" // the cluster was re-formed without the acceptor, which must end
 
 	RefusedGenerationConflict RefusalCode = "generation_conflict" // the cluster was re-formed twice, around different members
+
+	RefusedDiverged RefusalCode = "logs_differ" // members have different committed entries
 
 	RefusedToken   RefusalCode = "token"   // the sender has another join token
 	RefusedFeature RefusalCode = "feature" // the sender lacks a feature that the cluster requires

@@ -1,0 +1,101 @@
+package wire
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// Divergence is the evidence that a cluster has lost committed entries: the logs of its members,
+// sorted by ID. Members that have stopped for that reason merge each other's evidence, so that
+// all of them name the same log to keep.
+type Divergence []MemberLog
+
+// MemberLog is the log of one member.
+type MemberLog struct {
+	ID   cluster.NodeID `json:"id"`
+	Name string         `json:"name"`
+	Addr string         `json:"addr"`
+	Log  LogSummary     `json:"log"`
+}
+
+// maxMemberLogs limits the size of a Divergence.
+const maxMemberLogs = 128
+
+// Merge returns d with the given logs, and reports whether any of them was new. It doesn't modify d.
+func (d Divergence) Merge(logs ...MemberLog) (_ Divergence, changed bool) {
+	d = slices.Clone(d)
+	for _, x := range logs {
+		i, found := slices.BinarySearchFunc(d, x, func(a, b MemberLog) int { return cmp.Compare(a.ID, b.ID) })
+		switch {
+		case found && compareProgress(x.Log, d[i].Log) > 0:
+			d[i], changed = x, true
+		case !found && len(d) < maxMemberLogs:
+			d, changed = slices.Insert(d, i, x), true
+		}
+	}
+	return d, changed
+}
+
+// compareProgress orders summaries of one member's log by their age and their detail.
+func compareProgress(a, b LogSummary) int {
+	return cmp.Or(cmp.Compare(a.Commit, b.Commit), compareEnds(a, b), cmp.Compare(len(a.Spans), len(b.Spans)))
+}
+
+// compareEnds orders logs as an election does (Raft thesis, section 3.6.1).
+func compareEnds(a, b LogSummary) int {
+	return cmp.Or(cmp.Compare(a.Last().Term, b.Last().Term), cmp.Compare(a.Last().Last, b.Last().Last))
+}
+
+// Keep returns the log from which the cluster should continue: the most complete one among those
+// with the entries that the others have lost. d must not be empty.
+func (d Divergence) Keep() MemberLog {
+	best := d.original()
+	committed := best.Log.Committed()
+	for _, x := range d {
+		// The last committed entry implies all earlier ones (Raft thesis, section 3.5).
+		have, want := x.Log.Through(committed.Commit).Last(), committed.Last()
+		if have.Last == want.Last && have.Term == want.Term && committed.DiffersAt(x.Log) == 0 && compareEnds(x.Log, best.Log) > 0 {
+			best = x
+		}
+	}
+	return best
+}
+
+// original returns the log that has committed the most of the lost entries.
+func (d Divergence) original() MemberLog {
+	candidates := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return len(d.Lacking(x)) == 0 })
+	if len(candidates) == 0 {
+		candidates = d
+	}
+	best := candidates[0]
+	for _, x := range candidates[1:] {
+		if x.Log.Supersedes(best.Log) {
+			best = x
+		}
+	}
+	return best
+}
+
+// Lacking returns the logs that have other entries in place of those that x has committed.
+func (d Divergence) Lacking(x MemberLog) Divergence {
+	committed := x.Log.Committed()
+	return slices.DeleteFunc(slices.Clone(d), func(o MemberLog) bool { return committed.DiffersAt(o.Log) == 0 })
+}
+
+// Supersedes reports whether the committed entries of s should be kept rather than those of o.
+//
+// Members that have lost entries must hold an election before they write others. So the log with
+// the earlier term at the first difference is taken for the original. If the terms don't decide,
+// the log with more committed entries is kept.
+func (s LogSummary) Supersedes(o LogSummary) bool {
+	s, o = s.Committed(), o.Committed()
+	switch index := s.DiffersAt(o); {
+	case index > 0 && index == o.laterTermAt(s):
+		return true
+	case index > 0 && index == s.laterTermAt(o):
+		return false
+	}
+	return s.Commit > o.Commit
+}
