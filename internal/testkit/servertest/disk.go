@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -15,11 +16,13 @@ import (
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
-// isManifest reports whether a file is Pebble's manifest or its marker. These files are exempt from a disk's
-// capacity: Pebble may hold a mutex while it creates them, so a wait for space would stop virtual time.
-func isManifest(name string) bool {
+// alwaysFits reports whether a file is exempt from a disk's capacity. Pebble may hold a mutex while it creates
+// its manifest and the marker for it, so a wait for space would stop virtual time. And if Pebble's Open can't
+// create its options or its empty log, it leaves a goroutine behind, which the bubble takes for a deadlock.
+func alwaysFits(name string) bool {
 	base := path.Base(name)
-	return strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "marker.manifest.")
+	return strings.HasPrefix(base, "MANIFEST-") || strings.HasPrefix(base, "marker.") || strings.HasSuffix(base, ".dbtmp") ||
+		strings.HasSuffix(base, ".log") && strings.Contains(name, "/machine/")
 }
 
 // mounts is the file system of a process: the disk of its host, with the cluster's shared disk at SharedDir.
@@ -59,33 +62,52 @@ func (m mounts) Rename(oldname, newname string) error {
 
 func (m mounts) Create(name string) (fsys.File, error) {
 	f, err := m.on(name).Create(name)
-	return m.withDelay(name, f), err
+	return m.wrap(name, f), err
 }
 
 func (m mounts) OpenReadWrite(name string) (fsys.File, error) {
 	f, err := m.on(name).OpenReadWrite(name)
-	return m.withDelay(name, f), err
+	return m.wrap(name, f), err
 }
 
-// withDelay returns f, with slow syncs if it is a segment of the Raft log. f may be nil.
-func (m mounts) withDelay(name string, f fsys.File) fsys.File {
+// wrap returns f, as a segment if it is a file of the Raft log. f may be nil.
+func (m mounts) wrap(name string, f fsys.File) fsys.File {
 	if f == nil || path.Base(path.Dir(name)) != "log" {
 		return f
 	}
-	return segment{f, m.p}
+	return &segment{File: f, p: m.p}
 }
 
-// segment is a file whose SyncData takes the time of [Host.SetSyncDelay].
+// segment is a file of the Raft log. It implements [Host.SetSyncDelay] and [Host.OnLogSync].
 type segment struct {
 	fsys.File
-	p *process
+	p       *process
+	written []byte // since the last sync, if the host has OnLogSync
 }
 
-func (s segment) SyncData() error {
+func (s *segment) WriteAt(b []byte, offset int64) (int, error) {
+	n, err := s.File.WriteAt(b, offset)
+	if s.p.host.OnLogSync != nil && slices.ContainsFunc(b[:min(n, 64)], func(c byte) bool { return c != 0 }) { // not the zeros ahead
+		s.written = append(s.written, b[:n]...)
+	}
+	return n, err
+}
+
+func (s *segment) Sync() error { return s.synced(s.File.Sync()) }
+
+func (s *segment) SyncData() error {
 	if half := time.Duration(s.p.host.syncDelay.Load()) / 2; half > 0 {
 		s.p.sleep(half + rand.N(half))
 	}
-	return s.File.SyncData()
+	return s.synced(s.File.SyncData())
+}
+
+func (s *segment) synced(err error) error {
+	if err == nil && len(s.written) > 0 && !s.p.ended() {
+		s.p.host.OnLogSync(s.written)
+		s.written = s.written[:0]
+	}
+	return err
 }
 
 // Files returns the paths of all files below a directory, sorted.

@@ -1,6 +1,7 @@
 package servertest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -20,6 +21,9 @@ type Host struct {
 	Name string
 	// Config is used by each start, which sets Node.Network, Node.Logger and Fatal itself.
 	Config server.Config
+	// OnLogSync, if not nil, is called after each sync of the Raft log with the bytes that were written since
+	// the previous one. Set it before the first start.
+	OnLogSync func(written []byte)
 
 	c *Cluster
 
@@ -42,27 +46,27 @@ func (h *Host) ClientAddr() string { return h.Name + ":2379" }
 // Start starts a process with a server, unless one runs. It returns the error of [server.Start]. As
 // `muster serve` does, the process starts the server again when that is needed to repair its data.
 func (h *Host) Start() error {
-	h.mu.Lock()
-	if h.process != nil {
-		h.mu.Unlock()
-		return nil
-	}
-	p := newProcess(h)
-	h.process, h.err = p, nil
-	h.c.Net.Up(h.Name)
-	h.mu.Unlock()
-
-	started := make(chan error, 1)
-	h.c.processes.Go(func() { p.run(started) })
+	p := h.launch()
 	select {
-	case err := <-started:
-		return err
+	case <-p.started:
+		return nil
 	case <-p.ctx.Done():
-		if err := h.Err(); err != nil {
-			return err
-		}
-		return ErrKilled
+		return cmp.Or(h.Err(), ErrKilled)
 	}
+}
+
+// Launch is like Start, but returns at once.
+func (h *Host) Launch() { h.launch() }
+
+func (h *Host) launch() *process {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.process == nil {
+		h.process, h.err = newProcess(h), nil
+		h.c.Net.Up(h.Name)
+		h.c.processes.Go(h.process.run)
+	}
+	return h.process
 }
 
 // Server returns the running server. It returns nil if no process runs, and while the process starts.
@@ -82,7 +86,8 @@ func (h *Host) current() *process {
 	return h.process
 }
 
-// Err returns the error with which the last process has ended by itself, or nil.
+// Err returns the error with which the last process has ended by itself. It returns nil after a new start,
+// and after the disk was replaced.
 func (h *Host) Err() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -159,7 +164,7 @@ func (h *Host) ReplaceDisk(disk *crashfs.FS) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endLocked(nil)
-	h.disk = disk
+	h.disk, h.err = disk, nil
 }
 
 // Rejoin kills the process, gives the host an empty disk, and configures it to join through the other hosts.
@@ -173,7 +178,7 @@ func (h *Host) Rejoin() {
 func (h *Host) SetCapacity(bytes, inodes int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.disk.SetCapacity(crashfs.Capacity{Bytes: bytes, Inodes: inodes, Exempt: isManifest})
+	h.disk.SetCapacity(crashfs.Capacity{Bytes: bytes, Inodes: inodes, Exempt: alwaysFits})
 }
 
 // SetDiskHook sets a function that is called before each change of the disk, by this and later processes.

@@ -25,12 +25,13 @@ const memTableBytes = 256 << 10
 // ended is cut off from the network, the shared disk and the log, and closes its server on a disk that the
 // host no longer uses.
 type process struct {
-	host   *Host
-	config server.Config
-	disk   *crashfs.FS
-	ctx    context.Context // ends with the process
-	cancel context.CancelFunc
-	server atomic.Pointer[server.Server]
+	host    *Host
+	config  server.Config
+	disk    *crashfs.FS
+	ctx     context.Context // ends with the process
+	cancel  context.CancelFunc
+	started chan struct{} // closed when the first server runs
+	server  atomic.Pointer[server.Server]
 
 	mu        sync.Mutex
 	listeners []net.Listener
@@ -38,7 +39,7 @@ type process struct {
 
 // newProcess returns a process that isn't running yet. The caller holds h.mu.
 func newProcess(h *Host) *process {
-	p := &process{host: h, config: h.Config, disk: h.disk}
+	p := &process{host: h, config: h.Config, disk: h.disk, started: make(chan struct{})}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.config.Node.Network = p
 	p.config.Node.Logger = h.c.logger(p).With("host", h.Name)
@@ -54,15 +55,14 @@ func newProcess(h *Host) *process {
 
 func (p *process) ended() bool { return p.ctx.Err() != nil }
 
-// run runs servers until the process ends. It sends the result of the first start to started.
-func (p *process) run(started chan<- error) {
-	for first := true; ; first = false {
+// run runs servers until the process ends.
+func (p *process) run() {
+	started := sync.OnceFunc(func() { close(p.started) })
+	for {
 		s, err := server.Start(p.context(), p.config)
 		if err == nil {
 			p.server.Store(s)
-			if first {
-				started <- nil
-			}
+			started()
 			select {
 			case <-s.Done():
 			case <-p.ctx.Done():
