@@ -1,0 +1,171 @@
+package drill
+
+import (
+	"bytes"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/servertest"
+)
+
+// This file has the faults that destroy data on a disk.
+
+const logDirectory = servertest.DataDir + "/log"
+
+// used returns the length of a file without the zeros at its end, which a log segment has ahead of its records.
+func used(content []byte) int { return len(bytes.TrimRight(content, "\x00")) }
+
+// damageFile stops a member, and deletes, truncates or changes one of its files.
+func damageFile(e *episode, d dice) bool {
+	m, how := e.target(d), drawEnding(d)
+	part := pick(d, "/log/", "/log/", ".sst", ".sst", "MANIFEST", "/snapshot/", "/machine/", "/identity", "/state", "/")
+	defer m.hold()()
+	e.end(m, how)
+	disk := m.Disk().Crash(crashfs.All, 0)
+	files := slices.DeleteFunc(servertest.Files(disk, servertest.DataDir), func(name string) bool {
+		return !strings.Contains(name, part) || strings.Contains(name, "/damaged/")
+	})
+	if len(files) == 0 {
+		return false
+	}
+	name := pick(d, files...)
+	content, _ := disk.ReadFile(name)
+	kind, at := pick(d, "delete", "truncate", "zero a block of", "flip a bit in", "flip a bit in"), d.IntN(max(used(content), 1))
+	e.destroyed.Store(true)
+	if segments := servertest.Files(disk, logDirectory); len(segments) > 0 && name == segments[len(segments)-1] {
+		// A log that has lost its end looks like one that was never longer. An only voter can't even tell
+		// a flipped bit in its last record from a write that a loss of power has interrupted.
+		if kind != "flip a bit in" || e.voters < 3 {
+			e.mayLoseWrites.Store(true)
+		}
+	}
+	switch {
+	case kind == "delete" || len(content) == 0:
+		disk.Remove(name)
+	case kind == "truncate":
+		disk.WriteFile(name, content[:at])
+	case kind == "zero a block of":
+		at = at / 4096 * 4096
+		clear(content[at:min(len(content), at+4096)])
+		disk.WriteFile(name, content)
+	default:
+		content[at] ^= 1 << d.IntN(8)
+		disk.WriteFile(name, content)
+	}
+	e.say("on %s, %s %s at %d of %d", m.Name, kind, strings.TrimPrefix(name, servertest.DataDir+"/"), at, used(content))
+	m.replaceDisk(disk.Crash(crashfs.All, 0))
+	return true
+}
+
+// damageTailAfterPowerLoss lets a write reach only a bare quorum. Then all members lose power, and a bit flips
+// in the newest record of one that has the write. That member may return first, with one that lacks the write.
+func damageTailAfterPowerLoss(e *episode, d dice) bool {
+	if e.voters < 3 {
+		return false
+	}
+	leader := e.leader()
+	followers := e.others(leader)
+	d.Shuffle(len(followers), func(i, j int) { followers[i], followers[j] = followers[j], followers[i] })
+	behind, m := followers[:len(followers)/2], pick(d, leader, followers[len(followers)-1])
+	repair := e.cutOff(leader, behind, true, false)
+	releases := e.powerOffAfterWrite(d)
+	repair()
+	e.destroyed.Store(true)
+	if segments := servertest.Files(m.Disk(), logDirectory); len(segments) > 0 {
+		name := segments[len(segments)-1]
+		content, _ := m.Disk().ReadFile(name)
+		if at := used(content) - 1 - d.IntN(200); at >= 0 {
+			content[at] ^= 1 << d.IntN(8)
+			m.Disk().WriteFile(name, content)
+			e.say("on %s, a bit flips at %d, in the newest record of %s", m.Name, at, path.Base(name))
+		}
+	}
+	e.restartAll(d, releases)
+	return true
+}
+
+func wipeDisk(e *episode, d dice) bool {
+	m := e.target(d)
+	if e.voters < 3 {
+		return false
+	}
+	e.destroyed.Store(true)
+	e.say("%s loses its disk", m.Name)
+	m.replaceDisk(nil)
+	return true
+}
+
+// putDiskBack copies the disk of a running member, and puts the copy back later, perhaps after a restart.
+func putDiskBack(e *episode, d dice) bool {
+	m, restart, age := e.target(d), d.percent(30), d.between(0, 8*time.Second)
+	if e.voters < 3 {
+		return false
+	}
+	e.say("the disk of %s is copied", m.Name)
+	image := m.Disk().Crash(crashfs.All, 0)
+	if restart {
+		m.Kill()
+	}
+	e.sleep(age)
+	e.putBack(m, image)
+	return true
+}
+
+// putBack gives a member an older copy of its disk. The cluster may go on without the writes that the
+// member has forgotten, until it meets another member that has applied them. That member's copy must be kept.
+func (e *episode) putBack(m *member, image *crashfs.FS) {
+	e.destroyed.Store(true)
+	e.mayLoseWrites.Store(true)
+	for _, o := range e.others(m) {
+		e.mustKeep.Store(max(e.mustKeep.Load(), o.watched.Load()))
+	}
+	e.say("the copy of the disk of %s is put back; other members have applied revision %d", m.Name, e.mustKeep.Load())
+	m.replaceDisk(image)
+}
+
+// putLeaderBackUnnoticed puts the leader's disk back while all members that have its later writes are cut
+// off. So it forms a quorum with members that lack them too.
+func putLeaderBackUnnoticed(e *episode, d dice) bool {
+	leader := e.leader()
+	followers, writing, apart := e.others(leader), d.between(time.Second, 10*time.Second), d.between(time.Second, 10*time.Second)
+	if e.voters < 3 || e.voters != len(followers)+1 || e.voters%2 == 0 {
+		return false
+	}
+	behind, current := followers[:len(followers)/2], followers[len(followers)/2:]
+	var releases []func()
+	for _, m := range behind {
+		releases = append(releases, m.hold())
+		m.Stop()
+	}
+	e.say("the disk of %s is copied", leader.Name)
+	image := leader.Disk().Crash(crashfs.All, 0)
+	e.sleep(writing)
+	for _, m := range current {
+		defer e.cutOff(m, append(slices.Clone(behind), leader), true, true)()
+	}
+	e.putBack(leader, image)
+	for _, release := range releases {
+		release()
+	}
+	e.sleep(apart)
+	return true
+}
+
+// loseMajority takes the disks of all members but one.
+func loseMajority(e *episode, d dice) bool {
+	survivor := pick(d, e.all()...)
+	if e.voters < 3 {
+		return false
+	}
+	e.destroyed.Store(true)
+	e.mayLoseWrites.Store(true)
+	e.mustKeep.Store(survivor.watched.Load())
+	e.say("all members but %s lose their disks", survivor.Name)
+	for _, m := range e.others(survivor) {
+		m.replaceDisk(nil)
+	}
+	return true
+}

@@ -1,0 +1,302 @@
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/testkit/crashfs"
+)
+
+// faults lists what can go wrong. Those that destroy data are in damage_test.go, and those that exhaust a
+// resource in reserves_test.go.
+var faults = []action{
+	{"crash", 6, ordinary, crash},
+	{"power-at-operation", 5, ordinary, losePowerAtOperation},
+	{"power-on-all", 4, ordinary, losePowerOnAll},
+	{"partition", 8, ordinary, partition},
+	{"connection-resets", 2, ordinary, resetConnections},
+	{"wrong-clock", 3, ordinary, setWrongClock},
+	{"slow-apply", 4, ordinary, slowDownApply},
+	{"slow-disk", 3, ordinary, slowDownDisk},
+	{"slow-network", 3, ordinary, slowDownNetwork},
+	{"full-disk", 5, ordinary, fillDisk},
+
+	{"damage", 8, destructive, damageFile},
+	{"damaged-tail", 3, destructive, damageTailAfterPowerLoss},
+	{"wipe", 3, destructive, wipeDisk},
+	{"rollback", 3, destructive, putDiskBack},
+	{"hidden-rollback", 2, alone, putLeaderBackUnnoticed},
+	{"lost-majority", 1, alone, loseMajority},
+
+	{"long-apply", 2, alone, stallApplyUnderLease},
+	{"no-quorum", 2, alone, stopMajority},
+	{"slow-joiner", 1, alone, joinSlowly},
+	{"slow-reader", 1, alone, readSlowly},
+	{"history", 1, alone, fillDiskWithHistory},
+}
+
+// ending is a way in which a process ends: a kill, or a loss of power.
+type ending struct {
+	power bool
+	mode  crashfs.Mode
+}
+
+func drawEnding(d dice) ending { return ending{d.percent(70), crashfs.Mode(d.IntN(crashfs.Modes))} }
+
+func (e *episode) end(m *member, how ending) {
+	e.changes.Add(1)
+	if how.power {
+		e.powerFailed.Store(true)
+		m.PowerOff(how.mode)
+	} else {
+		m.Kill()
+	}
+}
+
+// crash ends a process, for a moment or for so long that the member needs a snapshot.
+func crash(e *episode, d dice) bool {
+	m, how, down := e.target(d), drawEnding(d), pick(d, 0, d.between(0, 3*time.Second), d.between(0, 25*time.Second))
+	defer m.hold()()
+	e.say("%s crashes, and stays down for %v", m.Name, down)
+	e.end(m, how)
+	e.sleep(down)
+	return true
+}
+
+// losePowerAtOperation ends a member up to three times, each time just before some change of its disk. The
+// later times often hit the start that follows.
+func losePowerAtOperation(e *episode, d dice) bool {
+	m, how := e.target(d), drawEnding(d)
+	var at []int64
+	for sum, n := int64(0), 1+d.IntN(3); len(at) < n; {
+		sum += 1 + d.Int64N(pick[int64](d, 15, 60, 200))
+		at = append(at, sum)
+	}
+	e.say("%s will crash before the disk operations %v", m.Name, at)
+	var count atomic.Int64
+	m.SetDiskHook(func(op crashfs.Op) error {
+		n := count.Add(1)
+		for _, due := range at {
+			if n == due {
+				if m.Server() == nil {
+					e.reach(crashDuringStart)
+				}
+				e.say("%s crashes before %v", m.Name, op)
+				e.end(m, how)
+			}
+		}
+		return nil
+	})
+	e.sleep(8 * time.Second)
+	m.SetDiskHook(nil)
+	return true
+}
+
+// losePowerOnAll cuts the power of all members just after an acknowledgement. They return one by one.
+func losePowerOnAll(e *episode, d dice) bool {
+	e.restartAll(d, e.powerOffAfterWrite(d))
+	return true
+}
+
+// powerOffAfterWrite cuts the power of all members as soon as a write has been acknowledged. It returns a
+// function for each member that lets it start again.
+func (e *episode) powerOffAfterWrite(d dice) (releases []func()) {
+	mode := crashfs.Mode(d.IntN(crashfs.Modes))
+	err := within(e.ctx, 2*time.Second, func(ctx context.Context) error { return e.root.put(ctx, e.leader(), registerPrefix+"last", 600) })
+	e.say("all members lose power after a put; its error: %v", err)
+	for _, m := range e.all() {
+		releases = append(releases, m.hold())
+		e.end(m, ending{true, mode})
+	}
+	return releases
+}
+
+func (e *episode) restartAll(d dice, releases []func()) {
+	for _, i := range d.Perm(len(releases)) {
+		releases[i]()
+		e.sleep(pick(d, 0, d.between(0, 4*time.Second)))
+	}
+}
+
+// block makes the network lose all bytes from one member to another, until the returned function is called.
+func (r *run) block(from, to *member) (unblock func()) {
+	link := [2]string{from.Name, to.Name}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.blocks[link]++
+	r.Net.Block(from.Name, to.Name)
+	return func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.blocks[link]--; r.blocks[link] == 0 {
+			r.Net.Unblock(from.Name, to.Name)
+		}
+	}
+}
+
+// cutOff blocks the network between a member and others, in one direction or in both.
+func (e *episode) cutOff(m *member, others []*member, outgoing, incoming bool) (repair func()) {
+	var unblocks []func()
+	for _, o := range others {
+		if outgoing {
+			unblocks = append(unblocks, e.block(m, o))
+		}
+		if incoming {
+			unblocks = append(unblocks, e.block(o, m))
+		}
+	}
+	return sync.OnceFunc(func() {
+		e.say("the network of %s works again", m.Name)
+		for _, unblock := range unblocks {
+			unblock()
+		}
+	})
+}
+
+// partition cuts a member off from all others or from one, in both directions or in one. Clients still reach it.
+func partition(e *episode, d dice) bool {
+	m, direction, partly, duration := e.target(d), d.IntN(4), d.percent(30), d.between(500*time.Millisecond, 12*time.Second)
+	others := e.others(m)
+	if len(others) == 0 {
+		return false
+	}
+	if partly {
+		others = []*member{pick(d, others...)}
+	}
+	outgoing, incoming := direction != 0, direction != 1
+	e.say("%s is cut off from %d members: outgoing %v, incoming %v", m.Name, len(others), outgoing, incoming)
+	defer e.cutOff(m, others, outgoing, incoming)()
+	e.sleep(duration)
+	return true
+}
+
+// resetConnections resets the connections of a member with the others, several times.
+func resetConnections(e *episode, d dice) bool {
+	m := e.target(d)
+	for range 5 {
+		e.say("the connections of %s are reset", m.Name)
+		for _, o := range e.others(m) {
+			e.Net.Cut(m.Name, o.Name)
+		}
+		e.sleep(d.between(0, time.Second))
+	}
+	return true
+}
+
+func setWrongClock(e *episode, d dice) bool {
+	m, offset := e.target(d), pick(d, 3*time.Second, time.Hour, 30*24*time.Hour)*pick[time.Duration](d, 1, -1)
+	e.say("the clock of %s jumps by %v", m.Name, offset)
+	m.SetClockOffset(offset)
+	e.sleep(d.between(2*time.Second, 15*time.Second))
+	e.say("the clock of %s is right again", m.Name)
+	m.SetClockOffset(0)
+	return true
+}
+
+// slowDown changes one member or all, and changes them back after a while.
+func (e *episode) slowDown(d dice, what string, change, undo func(*member)) bool {
+	members := []*member{e.target(d)}
+	if d.percent(25) {
+		members = e.all()
+	}
+	for _, m := range members {
+		e.say("on %s, %s", m.Name, what)
+		change(m)
+		defer undo(m)
+	}
+	e.sleep(d.between(2*time.Second, 15*time.Second))
+	e.say("it is no longer so that %s", what)
+	return true
+}
+
+func slowDownApply(e *episode, d dice) bool {
+	delay := pick(d, 200*time.Millisecond, 2*time.Second, time.Hour)
+	return e.slowDown(d, fmt.Sprint("Apply takes ", delay),
+		func(m *member) { m.SetApplyDelay(delay) }, func(m *member) { m.SetApplyDelay(0) })
+}
+
+func slowDownDisk(e *episode, d dice) bool {
+	delay := pick(d, 300*time.Millisecond, 2*time.Second, 10*time.Second)
+	return e.slowDown(d, fmt.Sprint("a sync takes up to ", delay),
+		func(m *member) { m.SetSyncDelay(delay) }, func(m *member) { m.SetSyncDelay(e.options.sync) })
+}
+
+func slowDownNetwork(e *episode, d dice) bool {
+	latency, rate := pick(d, 10*time.Millisecond, 100*time.Millisecond), pick[int64](d, 0, 200_000)
+	return e.slowDown(d, fmt.Sprintf("the network has a latency of %v and a limit of %d bytes per second", latency, rate),
+		func(m *member) { m.SetLatency(latency); m.SetBandwidth(rate) },
+		func(m *member) { m.SetLatency(e.options.latency); m.SetBandwidth(0) })
+}
+
+// stallApplyUnderLease stalls Apply on all members, as a very large write does. A lease that is renewed
+// through any one member must get its responses, and survive.
+func stallApplyUnderLease(e *episode, d dice) bool {
+	m, stall := pick(d, e.all()...), d.between(4*time.Second, 12*time.Second)
+	l, err := e.root.grant(e.ctx, m, 2)
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithCancel(e.ctx)
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer cancel()
+	renewing.Go(func() { e.root.keepAlive(ctx, m, l) })
+	e.sleep(time.Second)
+	e.say("Apply stalls for %v on all members, while a lease is renewed through %s", stall, m.Name)
+	for _, m := range e.all() {
+		m.SetApplyDelay(time.Hour)
+	}
+	e.sleep(stall)
+	left := time.Until(time.Unix(0, l.promised.Load()))
+	e.say("the stall ends")
+	for _, m := range e.all() {
+		m.SetApplyDelay(0)
+	}
+	if e.sleep(2 * time.Second); l.ended.Load() {
+		e.fail("a lease that was renewed in time has expired during a stall of Apply")
+	} else if left <= 0 {
+		e.fail("%s has not answered renewals during a stall of Apply", m.Name)
+	}
+	return true
+}
+
+// stopMajority stops all members but one. A request that requires a leader must then fail soon.
+func stopMajority(e *episode, d dice) bool {
+	survivor, kill := e.target(d), d.percent(50)
+	if e.voters < 3 || errorOf(e.root.read(e.ctx, survivor, allKeys(0))) != nil { // the read logs in
+		return false
+	}
+	e.say("all members but %s stop", survivor.Name)
+	for _, m := range e.others(survivor) {
+		defer m.hold()()
+		if kill {
+			m.Kill()
+		} else {
+			defer e.cutOff(m, []*member{survivor}, true, true)()
+			m.Kill()
+		}
+	}
+	e.sleep(5 * e.options.electionTimeout)
+	ctx := metadata.AppendToOutgoingContext(e.ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	last, _ := e.record.revisions()
+	for what, send := range map[string]func(ctx context.Context) error{
+		"put": func(ctx context.Context) error { return e.root.put(ctx, survivor, registerPrefix+"last", 10) },
+		"read": func(ctx context.Context) error {
+			return errorOf(e.root.read(ctx, survivor, &pb.RangeRequest{Key: []byte("x")}))
+		},
+		"watch": func(ctx context.Context) error { return e.root.watch(ctx, survivor, last+1, 0) },
+	} {
+		if err := within(ctx, e.options.electionTimeout, send); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+			e.fail("five election timeouts after the quorum was lost, a %s that requires a leader has got: %v", what, err)
+		}
+	}
+	return true
+}

@@ -1,0 +1,145 @@
+package drill
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/servertest"
+)
+
+// This file has the faults that use up disk space, memory or bandwidth.
+
+// fillDisk lets another program take the free bytes or inodes of a member's disk for a while.
+func fillDisk(e *episode, d dice) bool {
+	m, inodes, left := e.target(d), d.percent(25), pick[int64](d, 0, 1, 10)
+	bytesUsed, inodesUsed := m.Disk().Used()
+	if inodes {
+		e.say("the disk of %s has %d free inodes", m.Name, left)
+		m.SetCapacity(0, inodesUsed+left)
+	} else {
+		e.say("the disk of %s has %d free blocks", m.Name, left)
+		m.SetCapacity(max(1, bytesUsed+left*4096), 0)
+	}
+	e.sleep(d.between(2*time.Second, 15*time.Second))
+	e.say("the disk of %s has room again", m.Name)
+	m.SetCapacity(0, 0)
+	return true
+}
+
+// fillDiskWithHistory gives all members small disks, and overwrites one key until puts are refused. etcd's
+// runbook must then make room, on the same disks.
+func fillDiskWithHistory(e *episode, d dice) bool {
+	const room, valueBytes = 24 << 20, 200 << 10
+	for _, m := range e.all() {
+		bytesUsed, _ := m.Disk().Used()
+		m.SetCapacity(bytesUsed+room, 0)
+		defer m.SetCapacity(0, 0)
+	}
+	e.say("all disks have %d free bytes, and history fills them", room)
+	put := func(ctx context.Context) error { return e.root.put(ctx, e.leader(), largePrefix+"history", valueBytes) }
+	for n := 0; e.ctx.Err() == nil; n++ {
+		err := within(e.ctx, 5*time.Second, put)
+		if status.Code(err) == codes.ResourceExhausted {
+			break
+		} else if n > 2*room/valueBytes {
+			e.fail("puts are not refused although the disks are full; the last error: %v", err)
+		}
+		e.sleep(50 * time.Millisecond)
+	}
+	e.say("puts are refused")
+	err := eventually.Within(time.Minute, func() error {
+		return within(e.ctx, 20*time.Second, func(ctx context.Context) error {
+			if err := e.reclaimSpace(ctx); err != nil {
+				return err
+			}
+			return put(ctx)
+		})
+	})
+	if err != nil {
+		e.fail("etcd's runbook for a full disk has failed: %v", err)
+	}
+	return true
+}
+
+// fillLarge writes n values of 100 KB below a prefix.
+func (e *episode) fillLarge(prefix string, n int) bool {
+	for i := range n {
+		if e.root.put(e.ctx, e.leader(), fmt.Sprint(prefix, i), 100_000) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// joinSlowly replaces a member over a network that needs many times as long for a snapshot as the writes
+// need to fill the log between two snapshots. It is still much faster than the writes, so the member must catch up.
+func joinSlowly(e *episode, d dice) bool {
+	if e.voters < 3 || !e.fillLarge(largePrefix, 20) {
+		return false
+	}
+	m := pick(d, e.others(e.leader())...)
+	bytesUsed, _ := e.leader().Disk().Used()
+	rate := max(200_000, bytesUsed/30)
+	e.say("%s joins anew, with a limit of %d bytes per second", m.Name, rate)
+	m.SetBandwidth(rate)
+	defer m.SetBandwidth(0)
+	e.destroyed.Store(true)
+	m.replaceDisk(nil)
+	ctx, cancel := context.WithCancel(e.ctx)
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	defer cancel()
+	writing.Go(func() {
+		for sleep(ctx, 300*time.Millisecond) {
+			_ = e.root.put(ctx, e.leader(), largePrefix+"0", 15_000)
+		}
+	})
+	e.heal()
+	return true
+}
+
+// readSlowly lets one client read a list very slowly, while a second one waits for a list that is larger than
+// the memory for responses. The list of a third client fits beside the first, and must not wait.
+func readSlowly(e *episode, d dice) bool {
+	m := pick(d, e.all()...)
+	if !e.fillLarge(largePrefix, 12) {
+		return false
+	}
+	e.say("a client of %s reads slowly", m.Name)
+	slow := e.newCaller("root", append(smallWindow(), grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := e.Net.Node(servertest.ClientHost).Dial(ctx, addr)
+		return slowConn{conn}, err
+	}))...)
+	defer slow.close()
+	short := &pb.RangeRequest{Key: []byte(largePrefix + "10"), RangeEnd: []byte(largePrefix + "12")}
+	ctx, cancel := context.WithCancel(e.ctx)
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	defer cancel()
+	reading.Go(func() { slow.read(ctx, m, short) })
+	e.sleep(time.Second)
+	reading.Go(func() { e.root.read(ctx, m, listLarge()) })
+	e.sleep(500 * time.Millisecond)
+	if err := within(ctx, 2*time.Second, func(ctx context.Context) error { return errorOf(e.root.read(ctx, m, short)) }); err != nil {
+		e.fail("a list of 200 KB has failed at %s while another client read slowly: %v", m.Name, err)
+	}
+	return true
+}
+
+// slowConn is a connection that reads 20 KB per second.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b[:min(len(b), 2000)])
+	time.Sleep(time.Duration(n) * time.Second / 20_000)
+	return n, err
+}
