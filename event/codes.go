@@ -115,6 +115,7 @@ const (
 	CodeNoLeader          = "no_leader"
 	CodeLeaderNotHeard    = "leader_not_heard"
 	CodeVoteSplit         = "vote_split"
+	CodeLogInDoubt        = "log_in_doubt"
 	CodePeerUnreachable   = "peer_unreachable"
 	CodePeerJoining       = "peer_joining"
 	CodePeerMoving        = "peer_moving"

@@ -36,6 +36,8 @@ func whyNoLeader(s *State) []event.Reason {
 		r = NoQuorumReachableRefused(since, e.Term, up, voters, need, missingText)
 	case up < need:
 		r = NoQuorumReachable(since, e.Term, up, voters, need, missingText, need-up, s.Status.Cluster)
+	case has(s.Core, event.CodeLogInDoubt):
+		return nil // that reason says why the elections fail
 	case e.Leaderless > stuckElection:
 		r = NoLeaderStuck(since, e.Term, up, voters, need)
 	default:

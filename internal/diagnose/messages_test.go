@@ -36,6 +36,7 @@ var sections = map[string]string{
 	"table_disk.go":        "Snapshots and the disk",
 	"table_machine.go":     "The state machine",
 	"table_damage.go":      "Damaged files",
+	"table_doubt.go":       "A log that may lack its end",
 	"table_stopped.go":     "The node has stopped",
 }
 

@@ -53,6 +53,7 @@ type Append struct {
 	Snapshot *raftpb.Snapshot
 	Sync     bool       // the job must be durable before it is done
 	Durable  []Outgoing // messages to send when the job is done
+	EndDoubt bool       // the log must record that it is complete; see [Doubt]
 
 	vote               bool              // contains a vote; see votesPending
 	confirmsConfChange bool              // see Replica.confirmsConfChange

@@ -58,6 +58,7 @@ type Replica struct {
 	peers      peers
 	election   election
 	votes      votes
+	doubts     doubts
 	links      map[cluster.NodeID]link
 	failover   failover
 	workers    workers
@@ -150,6 +151,7 @@ func (r *Replica) Tick() {
 	r.watchPeers()
 	r.watchWorkers()
 	r.watchLeader()
+	r.watchDoubt()
 	r.repeatTransfer()
 	if r.tick%uint64(r.cfg.HeartbeatTicks*2) == 0 {
 		r.plan()
@@ -160,6 +162,7 @@ func (r *Replica) Tick() {
 // Step handles a raft message from a peer. The caller has checked that the message comes
 // from the node in From, is for this member, and that both are in the same cluster.
 func (r *Replica) Step(m *raftpb.Message) {
+	m = unwrapVote(m)
 	switch {
 	case m.GetType() == raftpb.MsgProp:
 		return // commands are forwarded with HandleForward
@@ -183,9 +186,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {
 		return
 	}
-	// An error means that the message no longer matters: it comes from a node that is not
-	// a member, or responds to a request of an earlier term.
-	_ = r.raft.Step(m)
+	r.stepRaft(m)
 	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() {
 		r.fillVacancy(cluster.NodeID(m.GetFrom()))
 	}
@@ -223,7 +224,7 @@ func (r *Replica) Appended(a Append) error {
 		r.event(event.SnapshotInstalled{Index: r.applied})
 	}
 	for _, m := range a.self {
-		_ = r.raft.Step(m) // see Step
+		r.stepRaft(m)
 	}
 	return nil
 }
@@ -245,11 +246,11 @@ func (r *Replica) Applied(a Apply) error {
 	r.applies--
 	r.workers.apply.done(r.tick)
 	for _, m := range a.self {
-		_ = r.raft.Step(m) // see Step
+		_ = r.raft.Step(m) // see stepRaft
 	}
 	if m := r.heldSnapshot; m != nil && r.applies == 0 {
 		r.heldSnapshot = nil
-		_ = r.raft.Step(m) // see Step
+		_ = r.raft.Step(m) // see stepRaft
 	}
 	return nil
 }

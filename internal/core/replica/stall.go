@@ -248,9 +248,9 @@ func (r *Replica) delaysCampaign() bool {
 }
 
 // refusesLeadership reports whether m asks this member to take over leadership while
-// its disk has stalled or its applier hangs. The leader then goes on leading.
+// its disk has stalled, its applier hangs or its log is in doubt. The leader then goes on leading.
 func (r *Replica) refusesLeadership(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgTimeoutNow && (r.workers.log.stalled || r.workers.apply.hangs(r.tick))
+	return m.GetType() == raftpb.MsgTimeoutNow && (r.workers.log.stalled || r.workers.apply.hangs(r.tick) || r.InDoubt())
 }
 
 // stall holds for how many ticks a peer's log writer and applier have been stalled.

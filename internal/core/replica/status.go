@@ -67,9 +67,9 @@ func (r *Replica) Leader() (cluster.NodeID, uint64) {
 }
 
 // Why returns what the leader waits for before it changes the membership. Other members
-// return nothing.
+// return a reason only if logs that are in doubt prevent an election.
 func (r *Replica) Why() []event.Reason {
-	return slices.Concat(r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(), r.whyNotPlanned())
+	return slices.Concat(r.whyDoubts(), r.whyJoinsWait(), r.whyNamesakes(), r.whyAnnounced(), r.whyNotPlanned())
 }
 
 func (r *Replica) whyAnnounced() []event.Reason {

@@ -2,6 +2,7 @@ package member
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/core/replica"
@@ -74,6 +75,9 @@ func (m *Member) Appended(j AppendJob) {
 		m.fail(err)
 		return
 	}
+	if m.rep.InDoubt() && m.disk.Log.Doubt() == (raftlog.Doubt{}) {
+		m.rep.SetDoubt(replica.Doubt{})
+	}
 	if j.Image != nil {
 		m.installed()
 	}
@@ -115,6 +119,11 @@ func (w *Writer) RunBatch(jobs []AppendJob) (int, error) {
 	}
 	if len(batches) > 0 {
 		if err := w.Log.Append(batches); err != nil {
+			return 0, fmt.Errorf("write the log: %w", err)
+		}
+	}
+	if slices.ContainsFunc(jobs[:n], func(j AppendJob) bool { return j.Append.EndDoubt }) {
+		if err := w.Log.EndDoubt(); err != nil {
 			return 0, fmt.Errorf("write the log: %w", err)
 		}
 	}

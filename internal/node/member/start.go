@@ -176,6 +176,7 @@ func (m *Member) startReplica() error {
 		release()
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
+	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
 	m.snapshots.current.set(img, release)
 	applied, committed := rep.Indexes()

@@ -74,6 +74,7 @@ func (l *Log) recoverDoubt(s *scanner) error {
 	}
 	l.summary.saved, l.doubt = sum, sum.doubt
 	missing := sum.seq >= s.seq // the first missing record was synced
+	l.torn = l.torn || missing || l.doubt != Doubt{}
 	if !missing && t.empty {
 		return nil
 	}

@@ -196,3 +196,10 @@ func TestDoubtEnds(t *testing.T) {
 		})
 	}
 }
+
+func TestGarbageAfterCloseLeavesNoDoubt(t *testing.T) {
+	a := newAcknowledged(t)
+	must(t, a.l.Close())
+	fs := a.damage(t, a.fs, func(b []byte) []byte { copy(b[a.end+recordHead:], bytes.Repeat([]byte("x"), 100)); return b })
+	wantDoubt(t, open(t, Options{FS: fs}), Doubt{})
+}

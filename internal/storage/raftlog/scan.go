@@ -15,6 +15,7 @@ type scanner struct {
 	off    int64  // of the next record
 	seq    uint64 // of the next record; 0: not known
 	synced int64  // highest synced offset that a record has stated
+	closed bool   // the last record is the empty one that Close writes
 
 	window       []byte // the part of the file that was read last
 	windowOffset int64
@@ -61,7 +62,7 @@ func (s *scanner) next() (header, []byte, bool, error) {
 		return header{}, nil, false, err
 	}
 	s.off += recordHead + int64(h.length)
-	s.seq = h.seq + 1
+	s.seq, s.closed = h.seq+1, h.length == 0
 	s.synced = max(s.synced, h.synced)
 	return h, payload, true, nil
 }

@@ -14,7 +14,7 @@ const sectorSize = 512
 
 // tail describes what follows the last valid record of the newest segment.
 type tail struct {
-	empty   bool // there are only zeros
+	empty   bool // there are only zeros, or nothing was written
 	damaged bool // a crash can't explain the bytes
 	known   bool // there is exactly one record, with one wrong byte
 	last    Mark // if known: the last entry of that record, or zero if it has none
@@ -23,7 +23,7 @@ type tail struct {
 // examineTail examines the bytes after the last valid record, at which s has stopped.
 func (s *scanner) examineTail() (tail, error) {
 	end, err := s.endOfData()
-	if err != nil || end == s.off {
+	if err != nil || end == s.off || s.closed {
 		return tail{empty: true}, err
 	}
 	if s.limit-s.off <= recordHead {

@@ -65,6 +65,7 @@ func (w *World) await(most instant, cond func() string) {
 		w.runUntil(w.now + 100*millisecond)
 		w.updateSeeds()
 		w.resolveNames()
+		w.resolveDoubts()
 		w.startAll() // processes may still end because of earlier faults
 	}
 }

@@ -39,6 +39,8 @@ type node struct {
 	twin    *node   // the node whose disk it has a copy of; nil if the disk is its own
 	refused bool    // other members refused its disk as old, so it must not start again
 
+	damaged bool // the end of its log was damaged; see lacksEntries
+
 	poweredOff bool // it is silent, and doesn't even refuse connections
 
 	givenUp bool // the cluster was re-formed without its member
@@ -121,6 +123,7 @@ func (n *node) wipe() {
 		n.name = n.host
 	}
 	n.gone, n.stale, n.twin, n.refused, n.givenUp = false, false, nil, false, false
+	n.damaged = false
 	n.disk = diskFaults{node: n}
 }
 
@@ -206,6 +209,9 @@ func (p *process) boot() error {
 	w.checker.identity(w, n, p.self)
 	if p.log, err = raftlog.Open(dir.LogPath(), raftlog.Options{FS: n.fs, SegmentBytes: segmentBytes, CacheBytes: cacheBytes}); err != nil {
 		return err
+	}
+	if p.log.Doubt() != (raftlog.Doubt{}) {
+		w.saw(startedInDoubt)
 	}
 	if p.store, err = snapshot.Open(dir.SnapshotPath(), n.fs); err != nil {
 		return err

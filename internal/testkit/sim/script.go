@@ -58,6 +58,7 @@ var kinds = []kind{
 	{"power", 9, func(w *World, f Fault) { w.node(f.A).crash(crashfs.Mode(f.N%uint64(crashfs.Modes)), f.N) }},
 	{"power in the midst", 12, (*World).powerLater},
 	{"kill all", 1, (*World).killAll},
+	{"damage after a commit", 6, (*World).damageAfterCommit},
 	{"start", 22, func(w *World, f Fault) { w.node(f.A).start() }},
 	{"start all", 6, func(w *World, _ Fault) { w.startAll() }},
 	{"slow disk", 3, func(w *World, f Fault) { w.node(f.A).disk.slow = instant(f.N%300) * millisecond }},

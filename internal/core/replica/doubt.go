@@ -1,0 +1,275 @@
+package replica
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Raft keeps a committed entry because each election includes a voter that has the entry, and that voter
+// refuses a candidate without it. A member that has dropped the end of its log may have been that voter: it
+// can't tell a write that a crash interrupted from one that was acknowledged and then damaged (Alagappan et
+// al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Such a member is in doubt.
+//
+// Its term and its vote are stored twice, so it never votes twice in a term, and never follows a leader
+// that it has deposed. Only entries may be missing, and the term limits them. So its vote is as good as any
+// if the candidate's log has reached the limit of the doubt. Otherwise the vote is marked as doubtful. That
+// includes the member's vote for itself.
+//
+// A candidate passes doubtful votes to raft only if one of these holds in each half of its configuration:
+//
+//  1. The voters that have granted a sure vote include a member of every quorum. One of them then has
+//     each committed entry, and has compared its log with the candidate's.
+//  2. All voters have granted their votes, and fewer than a quorum are known to be damaged. The candidate
+//     then has each committed entry of which any voter has a copy. So a cluster recovers from a power
+//     failure that has torn the last record of every member. An entry is lost only if all its copies
+//     are destroyed, and at least one of them in a way that looks exactly like an incomplete write.
+//
+// Pre-votes follow the same rules, so that elections that can't succeed don't raise the term. A doubtful
+// vote is sent as a rejection with a mark, so a candidate of an earlier release doesn't count it.
+
+// Doubt says that the log may lack entries that this member has acknowledged. The zero value means that
+// it lacks none. Package raftlog documents the fields.
+type Doubt struct {
+	Term, Index uint64
+	Damaged     bool
+}
+
+// voteMark says how far a vote can be trusted. It is the Context of a vote message.
+type voteMark string
+
+const (
+	sureVote    voteMark = ""
+	tornVote    voteMark = "LogTorn"    // a crash may explain the end of the voter's log
+	damagedVote voteMark = "LogDamaged" // the end of the voter's log is known to be damaged
+)
+
+func (d Doubt) mark() voteMark {
+	switch {
+	case d == Doubt{}:
+		return sureVote
+	case d.Damaged:
+		return damagedVote
+	}
+	return tornVote
+}
+
+func markOf(m *raftpb.Message) voteMark {
+	if mark := voteMark(m.GetContext()); mark == tornVote || mark == damagedVote {
+		return mark
+	}
+	return sureVote
+}
+
+// doubts is what this member knows about its own doubt and those of others.
+type doubts struct {
+	own     Doubt
+	covered map[uint64]uint64 // by candidate: the term of its last request, if its log had reached own's limit
+	nextAsk uint64            // tick at which watchDoubt may ask for an entry again
+	ending  bool              // the log writer was told to end the doubt
+
+	// grants holds the votes or pre-votes that this member has got in its latest campaign, by voter.
+	grants map[uint64]*raftpb.Message
+	// logs holds the latest pre-vote request of each member since there was a leader. It only serves Why.
+	logs map[cluster.NodeID]reportedLog
+}
+
+// reportedLog is the end of a member's log.
+type reportedLog struct {
+	term, index uint64
+	mark        voteMark
+	tick        uint64 // of the report
+}
+
+// SetDoubt sets the doubt about this member's log. It must be called after New if there is a doubt, and
+// again when the log has durably ended the doubt.
+func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[uint64]uint64{} }
+
+// InDoubt reports whether this member's log may lack entries that it has acknowledged.
+func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
+
+// watchDoubt runs at each tick. It ends the doubt under a leader that was elected before the doubt began. The
+// log ends the doubt by itself when it gets an entry of a later term.
+//
+// To reach the commit index is not enough: the leader may still count an acknowledgement of a later entry. So
+// this member asks for a new entry. That entry follows all that this member can have acknowledged before its
+// start, so the log is complete once that entry is applied.
+func (r *Replica) watchDoubt() {
+	d := &r.doubts
+	if !r.InDoubt() || d.ending {
+		return
+	}
+	request := fmt.Sprintf("doubt-%s-%d", r.cfg.Self.ID, r.cfg.FirstSeq)
+	if _, applied := r.membership.Outcome(request); applied {
+		d.ending = true
+		r.out.Append = append(r.out.Append, Append{Sync: true, EndDoubt: true})
+		return
+	}
+	if self, ok := r.membership.Member(r.cfg.Self.ID); ok && r.basic.Lead != raft.None && r.tick >= d.nextAsk {
+		d.nextAsk = r.tick + uint64(r.cfg.ElectionTicks)
+		// An update that changes nothing provides an entry, also under a leader of an earlier release.
+		r.out.OwnChanges = append(r.out.OwnChanges, wire.Change{
+			Request: request,
+			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(r.cfg.Self)}},
+			Why:     "the member checks that its log is complete",
+		})
+	}
+}
+
+// markVote marks the message m from raft, if it is a doubtful vote or a pre-vote request of a member in doubt.
+func (r *Replica) markVote(m *raftpb.Message) {
+	typ, self := m.GetType(), m.GetTo() == uint64(r.cfg.Self.ID)
+	grants := (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject()
+	if grants && self && typ == raftpb.MsgPreVoteResp {
+		r.doubts.grants = nil // a new campaign begins
+	}
+	if !r.InDoubt() || typ != raftpb.MsgPreVote && (!grants || r.doubts.covered[m.GetTo()] == m.GetTerm()) {
+		return
+	}
+	m.Context = []byte(r.doubts.own.mark())
+	if typ == raftpb.MsgVoteResp && !self {
+		m.Reject = new(true)
+	}
+}
+
+// unwrapVote returns m, or the grant for which m stands if it is a doubtful vote.
+func unwrapVote(m *raftpb.Message) *raftpb.Message {
+	if m.GetType() != raftpb.MsgVoteResp || markOf(m) == sureVote {
+		return m
+	}
+	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: m.Term, Context: m.Context}
+}
+
+// stepRaft passes m to raft. It holds a doubtful vote back until it is safe to count it.
+func (r *Replica) stepRaft(m *raftpb.Message) {
+	switch typ := m.GetType(); {
+	case typ == raftpb.MsgVote || typ == raftpb.MsgPreVote:
+		r.noteVoteRequest(m)
+	case (typ == raftpb.MsgVoteResp || typ == raftpb.MsgPreVoteResp) && !m.GetReject():
+		r.countGrant(m)
+		return
+	}
+	// An error means that the message no longer matters: it comes from a node that is not
+	// a member, or responds to a request of an earlier term.
+	_ = r.raft.Step(m)
+}
+
+func (r *Replica) noteVoteRequest(m *raftpb.Message) {
+	d, from := &r.doubts, cluster.NodeID(m.GetFrom())
+	if r.InDoubt() {
+		delete(d.covered, m.GetFrom())
+		if cmp.Or(cmp.Compare(m.GetLogTerm(), d.own.Term), cmp.Compare(m.GetIndex(), d.own.Index)) >= 0 {
+			d.covered[m.GetFrom()] = m.GetTerm()
+		}
+	}
+	if _, ok := r.membership.Member(from); ok && m.GetType() == raftpb.MsgPreVote {
+		if d.logs == nil {
+			d.logs = map[cluster.NodeID]reportedLog{}
+		}
+		d.logs[from] = reportedLog{term: m.GetLogTerm(), index: m.GetIndex(), mark: markOf(m), tick: r.tick}
+	}
+}
+
+// countGrant handles a vote or a pre-vote for this member.
+func (r *Replica) countGrant(m *raftpb.Message) {
+	d, now := &r.doubts, r.raft.BasicStatus()
+	current := func(m *raftpb.Message) bool {
+		if m.GetType() == raftpb.MsgPreVoteResp {
+			return now.RaftState == raft.StatePreCandidate && m.GetTerm() == now.GetTerm()+1
+		}
+		return now.RaftState == raft.StateCandidate && m.GetTerm() == now.GetTerm()
+	}
+	if markOf(m) == sureVote {
+		_ = r.raft.Step(m) // see stepRaft
+	}
+	if !current(m) {
+		return
+	}
+	maps.DeleteFunc(d.grants, func(_ uint64, g *raftpb.Message) bool { return !current(g) })
+	if d.grants == nil {
+		d.grants = map[uint64]*raftpb.Message{}
+	}
+	d.grants[m.GetFrom()] = m
+	if !r.mayCountDoubtful(r.conf.GetVoters()) || !r.mayCountDoubtful(r.conf.GetVotersOutgoing()) {
+		return
+	}
+	for _, id := range slices.Sorted(maps.Keys(d.grants)) {
+		if g := d.grants[id]; markOf(g) != sureVote {
+			_ = r.raft.Step(g) // raft ignores a vote that it has counted before
+		}
+	}
+}
+
+// mayCountDoubtful applies the two rules at the top of this file to one half of the configuration.
+func (r *Replica) mayCountDoubtful(voters []uint64) bool {
+	count := map[voteMark]int{}
+	for _, id := range voters {
+		if g := r.doubts.grants[id]; g != nil {
+			count[markOf(g)]++
+		}
+	}
+	quorum := len(voters)/2 + 1
+	overlap := quorum // how many of these voters have each committed entry
+	if len(r.confs) > 0 {
+		// The next configuration may be in use. Its quorums only share a member with each quorum of this one.
+		overlap = len(voters) - quorum + 1
+	}
+	all := count[sureVote]+count[tornVote]+count[damagedVote] == len(voters)
+	return len(voters) == 0 || count[sureVote] > len(voters)-overlap || all && count[damagedVote] < overlap
+}
+
+// doubtReportTimeouts is the number of election timeouts without a leader after which Why blames doubts.
+const doubtReportTimeouts = 3
+
+// whyDoubts returns a reason if a quorum of the voters runs, but too few of them can cast a sure vote.
+func (r *Replica) whyDoubts() []event.Reason {
+	voters, timeout := r.membership.Voters(), uint64(r.cfg.ElectionTicks)
+	if r.basic.Lead != raft.None || r.tick-r.election.since < doubtReportTimeouts*timeout && len(voters) > 1 {
+		return nil
+	}
+	lastTerm, _ := r.storage.Term(r.storage.log.LastIndex()) // the last entry always has a term
+	own := reportedLog{term: lastTerm, index: r.last, mark: r.doubts.own.mark(), tick: r.tick}
+	var doubtful, silent []string
+	var best reportedLog
+	var bestName string
+	for _, id := range voters {
+		m, _ := r.membership.Member(id)
+		l, ok := r.doubts.logs[id]
+		if id == r.cfg.Self.ID {
+			l, ok = own, true
+		}
+		if !ok || l.tick < r.election.since || r.tick-l.tick > ballotTimeouts*timeout {
+			silent = append(silent, m.Name)
+			continue
+		}
+		if l.mark != sureVote {
+			doubtful = append(doubtful, m.Name)
+		}
+		if cmp.Or(cmp.Compare(l.term, best.term), cmp.Compare(l.index, best.index), cmp.Compare(bestName, m.Name)) > 0 {
+			best, bestName = l, m.Name
+		}
+	}
+	slices.Sort(doubtful)
+	slices.Sort(silent)
+	heard, quorum := len(voters)-len(silent), len(voters)/2+1
+	switch {
+	case heard < quorum || heard-len(doubtful) >= quorum:
+		return nil
+	case len(silent) > 0:
+		return []event.Reason{diagnose.LogInDoubt(silent, doubtful, bestName, r.membership.Cluster)}
+	case len(voters) > 1:
+		return []event.Reason{diagnose.LogInDoubtAll(doubtful, bestName, r.membership.Cluster)}
+	case own.mark == damagedVote:
+		return []event.Reason{diagnose.LogInDoubtAlone(r.last, r.membership.Cluster)}
+	}
+	return nil
+}
