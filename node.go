@@ -51,6 +51,21 @@ func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result
 // ErrNotMember, ErrNotLeader, ErrInCallback, ErrStopped, and the error of ctx.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node().ReadIndex(ctx) }
 
+// ReadAhead is like [Node.ReadIndex], but doesn't wait for a state machine that is busy. When it returns,
+// each command that was committed before the call has been applied, or passed to the machine's
+// [statemachine.Previewer]. On a member that leads before and after the call in the same term, a quorum has
+// confirmed the leadership.
+func (n *Node) ReadAhead(ctx context.Context) (cluster.Horizon, error) {
+	return n.node().ReadAhead(ctx)
+}
+
+// Commit is like [Node.Propose], but returns the command's log index as soon as the command is committed.
+// The result of the state machine is discarded. The command doesn't wait outside the log while the state
+// machine is behind, so the caller must limit how many commands it commits.
+func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err error) {
+	return n.node().Commit(ctx, command)
+}
+
 // Ask sends a question to the [Config.Answer] function of a member, which may be this one,
 // and returns the answer. The question and the answer are each limited to 4 MiB. The
 // question uses the connections between members, with the same protection by TLS and join

@@ -46,8 +46,8 @@ func (s *Server) DialOptions() []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials())}
 }
 
-// Node is the node of a server. It has all methods of [muster.Node], except that it refuses Propose.
-// The server stops when its node does. Requests of an etcd client are not limited to the term of
+// Node is the node of a server. It has all methods of [muster.Node], except that it refuses Propose and
+// Commit. The server stops when its node does. Requests of an etcd client are not limited to the term of
 // [muster.Node.Lead].
 type Node struct{ *muster.Node }
 
@@ -58,4 +58,10 @@ func (s *Server) Node() Node { return Node{s.library} }
 // not know would stop every member. Use a client to write keys; see [Server.DialOptions].
 func (Node) Propose(context.Context, []byte) (statemachine.Result, error) {
 	return nil, fmt.Errorf("%w: the node of a server takes no commands from the program; write keys with a client", muster.ErrRefused)
+}
+
+// Commit returns [muster.ErrRefused], like [Node.Propose].
+func (n Node) Commit(ctx context.Context, command []byte) (uint64, error) {
+	_, err := n.Propose(ctx, command)
+	return 0, err
 }

@@ -81,6 +81,7 @@ type Node struct {
 	pending atomic.Int64     // approximate size of all commands in calls of Propose, in bytes
 	reading map[uint64]*read // by token; owned by the event loop
 	backlog backlog
+	preview preview
 	capture *capture // the last one, or nil; owned by the applier
 	hashes  hashes
 

@@ -21,6 +21,7 @@ const ProposalOverhead = 64
 type proposal struct {
 	cmd      []byte
 	term     uint64 // the only term in which cmd may be appended; 0: any
+	early    bool   // the proposal is finished when it is committed, with its log index as the result
 	seq      uint64 // number of the command, set by the event loop; 0: not proposed
 	canceled bool   // the context ended before the event loop got the proposal; owned by the event loop
 	done     chan struct{}
@@ -42,6 +43,19 @@ func (p *proposal) Finish(r statemachine.Result, err error) {
 // Propose replicates a command and returns the result of this member's state machine; see
 // muster.Node.Propose.
 func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, error) {
+	return n.replicate(ctx, cmd, false)
+}
+
+// Commit replicates a command and returns its log index, without waiting for the state machine; see
+// muster.Node.Commit.
+func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
+	result, err := n.replicate(ctx, cmd, true)
+	index, _ := result.(uint64)
+	return index, err
+}
+
+// replicate implements Propose, and Commit if early is true.
+func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemachine.Result, error) {
 	if err := n.checkCaller(ctx); err != nil {
 		return nil, err
 	}
@@ -62,10 +76,12 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 	defer n.pending.Add(-size)
 	term, _ := ctx.Value(termKey{n}).(uint64)
 	for {
-		if err := n.admit(ctx); err != nil {
+		if early {
+			n.backlog.uncommitted.Add(1)
+		} else if err := n.admit(ctx); err != nil {
 			return nil, err
 		}
-		result, err := n.proposeOnce(ctx, term, cmd)
+		result, err := n.proposeOnce(ctx, term, cmd, early)
 		if errors.Is(err, errGivenUp) {
 			return nil, n.notProposed(ctx)
 		}
@@ -94,12 +110,12 @@ func (n *Node) notProposed(ctx context.Context) error {
 var errRejected = fmt.Errorf("%w: leadership moved", ErrNotLeader)
 
 // proposeOnce proposes a command that was admitted, and waits for the result.
-func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte) (statemachine.Result, error) {
+func (n *Node) proposeOnce(ctx context.Context, term uint64, cmd []byte, early bool) (statemachine.Result, error) {
 	p, ok := n.spareProposals.Get().(*proposal)
 	if !ok {
 		p = &proposal{done: make(chan struct{}, 1)}
 	}
-	p.cmd, p.term, p.traced = cmd, term, n.tracedRequest(ctx)
+	p.cmd, p.term, p.early, p.traced = cmd, term, early, n.tracedRequest(ctx)
 	p.uncommitted.Store(true)
 	result, finished, err := n.submit(ctx, p)
 	if p.uncommitted.Swap(false) {

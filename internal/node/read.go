@@ -5,14 +5,16 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/timeline"
 )
 
 // read is a linearizable read whose caller waits.
 type read struct {
-	done  chan struct{}
-	index uint64
-	err   error
+	ahead   bool // the read doesn't wait for the state machine
+	done    chan struct{}
+	horizon cluster.Horizon
+	err     error
 
 	traced *timeline.Request // nil if the read is not traced
 
@@ -21,39 +23,45 @@ type read struct {
 	canceled bool   // the context has ended
 }
 
-func (r *read) finish(index uint64, err error) {
-	r.index, r.err = index, err
+func (r *read) finish(h cluster.Horizon, err error) {
+	r.horizon, r.err = h, err
 	r.done <- struct{}{}
 }
 
 // ReadIndex waits until the state machine has applied everything that was committed before the
 // call; see muster.Node.ReadIndex.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
+	h, err := n.awaitRead(ctx, false)
+	return h.Committed, err
+}
+
+// awaitRead implements ReadIndex, and ReadAhead if ahead is true.
+func (n *Node) awaitRead(ctx context.Context, ahead bool) (none cluster.Horizon, _ error) {
 	if err := n.checkCaller(ctx); err != nil {
-		return 0, err
+		return none, err
 	}
 	if n.live.view.Load().CutOff {
-		return 0, errCutOff
+		return none, errCutOff
 	}
 	r, ok := n.spareReads.Get().(*read)
 	if !ok {
 		r = &read{done: make(chan struct{}, 1)}
 	}
-	r.traced = n.tracedRequest(ctx)
+	r.ahead, r.traced = ahead, n.tracedRequest(ctx)
 	if !n.in.put(func(in *inputs) { in.reads = append(in.reads, r) }) {
-		return 0, n.stoppedErr()
+		return none, n.stoppedErr()
 	}
 	select {
 	case <-r.done:
-		index, err := r.index, r.err
+		h, err := r.horizon, r.err
 		*r = read{done: r.done}
 		n.spareReads.Put(r)
-		return index, err
+		return h, err
 	case <-n.done: // a stalled disk blocks the event loop, which should have finished r
-		return 0, n.stoppedErr()
+		return none, n.stoppedErr()
 	case <-ctx.Done():
 		n.call(func() { n.cancelRead(r) })
-		return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
+		return none, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 	}
 }
 
@@ -63,7 +71,10 @@ func (n *Node) read(rs []*read) {
 		switch {
 		case r.canceled:
 		case !n.m.InCluster():
-			r.finish(0, ErrNotMember)
+			r.finish(cluster.Horizon{}, ErrNotMember)
+		case r.ahead:
+			r.token = n.m.ReadAhead()
+			n.reading[r.token] = r
 		default:
 			r.token = n.m.Read()
 			n.reading[r.token] = r

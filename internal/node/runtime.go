@@ -39,6 +39,7 @@ func (b *runtime) Append(j member.AppendJob) {
 	if j.Image != nil {
 		b.backlog.queuedIndex.Store(j.Image.Index) // the entries up to a received snapshot are never applied
 	}
+	(*Node)(b).previewEntries(j.Append.Entries)
 	b.appends.put(j)
 }
 
@@ -46,6 +47,9 @@ func (b *runtime) Append(j member.AppendJob) {
 func (b *runtime) Apply(j member.ApplyJob) {
 	n := (*Node)(b)
 	n.recordCommit(j)
+	if j.Begin != nil {
+		n.previewStored(max(j.Begin.Opened, j.Begin.Through))
+	}
 	if j.Apply != nil {
 		n.countCommitted(j.Apply.Entries)
 		n.hashes.noteHashPoints(j.Apply.Entries)
@@ -106,7 +110,7 @@ func (b *runtime) Unknown(seq uint64) {
 func (b *runtime) ReadDone(r replica.ReadDone) {
 	if x := b.reading[r.Token]; x != nil {
 		delete(b.reading, r.Token)
-		x.finish(r.Index, nil)
+		x.finish(cluster.Horizon{Committed: r.Index, MembershipApplied: b.preview.lastChange <= b.live.applied.Load()}, nil)
 	}
 }
 

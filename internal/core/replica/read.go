@@ -20,6 +20,9 @@ type reads struct {
 	resend    bool     // the leader has changed or didn't respond
 	term      uint64   // term of the last applied entry
 	confirmed []confirmedReads
+
+	ahead          map[uint64]bool // the tokens in waiting and batch that ReadAhead has added
+	confirmedAhead []ReadDone      // such reads, with a read index that this member doesn't know to be committed
 }
 
 // confirmedReads is a batch of reads that has received its read index from the leader, and
@@ -33,9 +36,20 @@ type confirmedReads struct {
 // identify the read. It appears in Effects.Reads when the read may proceed.
 func (r *Replica) Read(token uint64) { r.reads.waiting = append(r.reads.waiting, token) }
 
+// ReadAhead is like Read, but doesn't wait for the applier. The read is done when Effects.Append has had
+// all entries up to the read index, which is then the Index of its [ReadDone].
+func (r *Replica) ReadAhead(token uint64) {
+	if r.reads.ahead == nil {
+		r.reads.ahead = map[uint64]bool{}
+	}
+	r.reads.ahead[token] = true
+	r.Read(token)
+}
+
 // CancelRead removes a read whose caller no longer waits.
 func (r *Replica) CancelRead(token uint64) {
 	q := &r.reads
+	delete(q.ahead, token)
 	if i := slices.Index(q.batch, token); i >= 0 {
 		q.batch = removeAt(q.batch, i)
 	} else if i := slices.Index(q.waiting, token); i >= 0 {
@@ -133,11 +147,29 @@ func (r *Replica) handleReadState(s raft.ReadState) {
 	if len(s.RequestCtx) != readRequestLen || len(q.batch) == 0 || binary.BigEndian.Uint64(s.RequestCtx) < q.first {
 		return // a second response for an earlier batch
 	}
-	q.confirmed = append(q.confirmed, confirmedReads{s.Index, q.batch})
+	q.batch = slices.DeleteFunc(q.batch, func(token uint64) bool {
+		if !q.ahead[token] {
+			return false
+		}
+		delete(q.ahead, token)
+		q.confirmedAhead = append(q.confirmedAhead, ReadDone{Token: token, Index: s.Index})
+		return true
+	})
+	if len(q.batch) > 0 {
+		q.confirmed = append(q.confirmed, confirmedReads{s.Index, q.batch})
+	}
 	q.batch = nil
 }
 
 func (r *Replica) releaseReads() {
+	r.reads.confirmedAhead = slices.DeleteFunc(r.reads.confirmedAhead, func(d ReadDone) bool {
+		// The commands in a snapshot are known only when it is installed.
+		if d.Index > r.basic.GetCommit() || r.installsSnapshot() {
+			return false
+		}
+		r.out.Reads = append(r.out.Reads, d)
+		return true
+	})
 	r.reads.confirmed = slices.DeleteFunc(r.reads.confirmed, func(c confirmedReads) bool {
 		if c.index > r.applied {
 			return false
@@ -147,4 +179,9 @@ func (r *Replica) releaseReads() {
 		}
 		return true
 	})
+}
+
+// installsSnapshot reports whether the log writer has a snapshot to install, or is about to get one.
+func (r *Replica) installsSnapshot() bool {
+	return r.workers.installs > 0 || slices.ContainsFunc(r.out.Append, func(a Append) bool { return a.Snapshot != nil })
 }

@@ -226,6 +226,13 @@ func (m *Member) Read() (token uint64) {
 	return m.token
 }
 
+// ReadAhead is like [Member.Read] for [replica.Replica.ReadAhead].
+func (m *Member) ReadAhead() (token uint64) {
+	m.token++
+	m.rep.ReadAhead(m.token)
+	return m.token
+}
+
 // Drive carries out effects until there are none left.
 func (m *Member) Drive() {
 	if m.rep == nil && !m.failed {
