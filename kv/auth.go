@@ -119,12 +119,22 @@ func (a *applier) runAuth(req proto.Message, index uint64) (proto.Message, error
 		a.cached.tokens.ForgetAll()
 	case *pb.InternalAuthenticateRequest:
 		a.cached.tokens.Grant(resp.(*pb.AuthenticateResponse).GetToken(), r.GetName())
-	case *pb.AuthUserDeleteRequest:
-		a.cached.tokens.Forget(r.GetName())
-	case *pb.AuthUserChangePasswordRequest:
-		a.cached.tokens.Forget(r.GetName())
+	}
+	if user, ok := loggedOutBy(req); ok {
+		a.cached.tokens.Forget(user)
 	}
 	return resp, nil
+}
+
+// loggedOutBy returns the user whose tokens a request invalidates, if there is one.
+func loggedOutBy(req proto.Message) (user string, ok bool) {
+	switch r := req.(type) {
+	case *pb.AuthUserDeleteRequest:
+		return r.GetName(), true
+	case *pb.AuthUserChangePasswordRequest:
+		return r.GetName(), true
+	}
+	return "", false
 }
 
 // setAuth makes next the current users and roles, and writes the changed records.

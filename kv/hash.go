@@ -70,6 +70,27 @@ func (s *Store) Hash(ctx context.Context) (sum uint32, rev int64, err error) {
 	return sum, rev, err
 }
 
+// HashContent is like [Store.Hash], but covers only what clients have written: keys, the IDs and TTLs of
+// leases, users and roles. So restarts, elections and backups don't change the checksum.
+func (s *Store) HashContent(ctx context.Context) (sum uint32, rev int64, err error) {
+	err = s.hash(ctx, func(sn *pebble.Snapshot, st *engine.State) error {
+		rev = st.Current
+		h := newHash()
+		if err := hashVersions(ctx, h, sn, st.Current, st.Compacted); err != nil {
+			return err
+		}
+		if err := eachLease(sn, func(l Lease) { hashInts(h, l.ID, l.TTL) }); err != nil {
+			return fmt.Errorf("hash of revision %d: %w", rev, err)
+		}
+		if err := hashUnversioned(ctx, h, sn, mvcc.AuthSpace()); err != nil {
+			return fmt.Errorf("hash of revision %d: %w", rev, err)
+		}
+		sum = h.Sum32()
+		return nil
+	})
+	return sum, rev, err
+}
+
 // HashState returns a checksum of the current revision, the compacted revision, the leases,
 // the users and the roles, and the index of the last applied entry. Members return the same
 // checksum for the same index, whichever releases have applied the entries. HashState reads

@@ -41,14 +41,23 @@ type LeaseFollower interface {
 
 // leases holds the leases in memory, as of the last completed Apply call.
 type leases struct {
-	mu       sync.RWMutex
-	byID     map[int64]Lease
-	follower LeaseFollower // may be nil
+	mu        sync.RWMutex
+	byID      map[int64]Lease
+	published leaseOrder    // term and seq, as of byID
+	follower  LeaseFollower // may be nil
 
 	// Only the applier uses these fields.
 	term, seq   uint64             // see leaseTermKey
 	changes     []leaseChange      // of the current Apply call
 	changedKeys map[int64][]string // by lease: attachment records that the current Apply call has written, possibly with duplicates
+}
+
+// leaseOrder is the term of a leader, and the number of one of its checkpoints.
+type leaseOrder struct{ term, seq uint64 }
+
+// follows reports whether the checkpoint o may be applied after the checkpoint last.
+func (o leaseOrder) follows(last leaseOrder) bool {
+	return o.term > last.term || o.term == last.term && o.seq > last.seq
 }
 
 // leaseChange is a new state of a lease.
@@ -157,7 +166,7 @@ func (a *applier) loadLeases(d *engine.Database) error {
 func (l *leases) replace(byID map[int64]Lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.byID, l.changes = byID, nil
+	l.byID, l.changes, l.published = byID, nil, leaseOrder{l.term, l.seq}
 	if l.follower != nil {
 		l.follower.LeasesReplaced(l.list())
 	}
@@ -166,11 +175,13 @@ func (l *leases) replace(byID map[int64]Lease) {
 // publish makes the lease changes of the current Apply call visible to readers, and
 // reports them to the registered [LeaseFollower], if any.
 func (l *leases) publish() {
-	if len(l.changes) == 0 {
+	order := leaseOrder{l.term, l.seq}
+	if len(l.changes) == 0 && l.published == order {
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.published = order
 	for _, c := range l.changes {
 		if c.notify == nil {
 			delete(l.byID, c.ID)

@@ -83,7 +83,7 @@ func (a *applier) attached(id int64, visit func(key []byte) error) error {
 func (a *applier) checkpoint(term, seq uint64, r *pb.LeaseCheckpointRequest) (*pb.LeaseCheckpointResponse, error) {
 	leases := &a.cached.leases
 	oldTerm, oldSeq := leases.term, leases.seq
-	if term < oldTerm || term == oldTerm && seq <= oldSeq {
+	if !(leaseOrder{term, seq}).follows(leaseOrder{oldTerm, oldSeq}) {
 		return nil, ErrLeaseTerm
 	}
 	a.unversioned.onRollback(func() { leases.term, leases.seq = oldTerm, oldSeq })

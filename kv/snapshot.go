@@ -36,6 +36,7 @@ func (s *Store) Restore(dir string, through uint64) error {
 		return err
 	}
 	s.hub.Reset(s.engine.State().Current)
+	s.preview.dropThrough(through)
 	return nil
 }
 

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"math"
 	"sync/atomic"
 
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -26,6 +27,7 @@ type Store struct {
 
 	applier  applier // used only by the goroutine that calls Apply
 	cached   cachedState
+	preview  preview
 	hub      *watch.Hub
 	counters opCounters
 
@@ -89,6 +91,7 @@ func (s *Store) Apply(through uint64, entries []statemachine.Entry) ([]statemach
 		s.engine.Fail(err)
 		return nil, s.engine.Failure()
 	}
+	s.preview.dropThrough(through)
 	return results, nil
 }
 
@@ -130,5 +133,6 @@ func (s *Store) Close() error {
 	s.cached.alarms.Store(nil)
 	s.cached.leases.replace(nil)
 	s.cached.auth = nil
+	s.preview.dropThrough(math.MaxUint64)
 	return err
 }

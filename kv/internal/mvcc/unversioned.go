@@ -75,6 +75,9 @@ func AuthBounds(kind byte) (lower, upper []byte) {
 // in order.
 func UnversionedSpaces() []byte { return []byte{attachSpace, leaseSpace, metaSpace, authSpace} }
 
+// AuthSpace returns the first byte of the records of users and roles.
+func AuthSpace() []byte { return []byte{authSpace} }
+
 // LeaseAndAuthSpaces returns the first bytes of the records of leases, users and roles.
 func LeaseAndAuthSpaces() []byte { return []byte{leaseSpace, authSpace} }
 
