@@ -33,14 +33,29 @@ func (n instrumentedNode) Why() []event.Reason {
 // it adds the time to the command. That time lies between the client's request and the response, so a restore
 // to a moment has every write that was acknowledged before it, and none that was sent after it.
 func (n instrumentedNode) Propose(ctx context.Context, command []byte) (statemachine.Result, error) {
+	r, err := n.member.Propose(ctx, n.stamp(command))
+	n.countFailure(err)
+	return r, err
+}
+
+// Commit is like Propose for [muster.Node.Commit].
+func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, error) {
+	index, err := n.member.Commit(ctx, n.stamp(command))
+	n.countFailure(err)
+	return index, err
+}
+
+func (n instrumentedNode) stamp(command []byte) []byte {
 	if j := n.services.Store.Journal(); j.State().On {
-		command = j.Stamp(command, time.Now().UnixNano())
+		return j.Stamp(command, time.Now().UnixNano())
 	}
-	r, err := n.member.Propose(ctx, command)
+	return command
+}
+
+func (n instrumentedNode) countFailure(err error) {
 	if err != nil && !errors.Is(err, muster.ErrTooLarge) { // a command that is too large is never proposed
 		n.metrics.FailedProposals.Add(1)
 	}
-	return r, err
 }
 
 // ReadIndex gets a read index from the node, and records the duration and outcome in the

@@ -100,6 +100,19 @@ func (n *fakeNode) ReadIndex(context.Context) (uint64, error) {
 	return 0, nil
 }
 
+func (n *fakeNode) Commit(_ context.Context, cmd []byte) (uint64, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.index++
+	_, err := n.store.Apply(n.index, []statemachine.Entry{{Index: n.index, Command: cmd}})
+	return n.index, err
+}
+
+func (n *fakeNode) ReadAhead(ctx context.Context) (cluster.Horizon, error) {
+	index, err := n.ReadIndex(ctx)
+	return cluster.Horizon{Committed: index}, err
+}
+
 func (n *fakeNode) Glance() cluster.Glance {
 	s := n.Status()
 	return cluster.Glance{ClusterID: s.ClusterID, Self: s.Self.ID, Leader: s.Leader, Term: s.Term}

@@ -174,7 +174,16 @@ func (t *leaseKeeper) confirmAhead(term uint64) {
 
 func (t *leaseKeeper) leadership() lessor.Leadership {
 	term, leads := t.leads()
-	return lessor.Leadership{Term: term, Leads: leads, Applied: t.p.progress.applied >= t.p.progress.committed}
+	return lessor.Leadership{Term: term, Leads: leads, Outlook: t.outlook}
+}
+
+// outlook returns what a lease will be. The simulated store previews no commands, and a replaced leader's commands
+// are forwarded. So it is certain only if the leases are taken over, and all that is committed is applied.
+func (t *leaseKeeper) outlook(id int64) kv.LeaseOutlook {
+	if term, _ := t.leads(); t.l.Term() != term || t.p.progress.applied < t.p.progress.committed {
+		return kv.LeaseOutlook{}
+	}
+	return t.k.store.LeaseOutlook(id, t.p.progress.committed)
 }
 
 // run carries out the steps of a renewal.

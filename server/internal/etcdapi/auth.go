@@ -4,7 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"strings"
+	"fmt"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -66,8 +66,11 @@ func (s *authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (
 // Authenticate implements etcd's Auth.Authenticate. It checks the password before the
 // proposal, because bcrypt is slow. If users or roles change in the meantime, it starts
 // again.
+//
+// etcd's client logs in for each new stream, also to renew a lease. So Authenticate waits for
+// the applier only if the log changes users or roles.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	if err := s.readIndex(ctx); err != nil {
+	if err := s.readUsers(ctx); err != nil {
 		return nil, s.toGRPC(err)
 	}
 	for {
@@ -97,11 +100,25 @@ func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.Authenti
 	}
 	ctx, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
-	resp, err := writeAs[*pb.AuthenticateResponse](ctx, s.Server, c, proto.Message(r), kv.EncodeAuth)
-	if err == nil {
-		resp.Token = secret + strings.TrimPrefix(resp.GetToken(), r.GetSimpleToken())
+	command, err := kv.EncodeAuth(r)
+	if err != nil {
+		return nil, s.toGRPC(err)
 	}
-	return resp, err
+	index, err := s.cfg.Node.Commit(ctx, kv.EncodeAs(c, command))
+	if err != nil {
+		return nil, s.toGRPC(err)
+	}
+	token := fmt.Sprintf("%s.%d", secret, index)
+	if _, ok := s.simpleUser(token); !ok {
+		// Users or roles have changed, or are about to. Only applying the command shows whether it is refused.
+		if err := s.readIndex(ctx); err != nil {
+			return nil, s.toGRPC(err)
+		}
+		if _, ok := s.simpleUser(token); !ok && s.cfg.Store.Auth().Revision() != c.Revision {
+			return nil, kv.ErrAuthOldRevision
+		}
+	}
+	return &pb.AuthenticateResponse{Header: s.header(), Token: token}, nil
 }
 
 func (s *authService) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.AuthUserAddResponse, error) {

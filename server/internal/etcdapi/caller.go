@@ -70,7 +70,7 @@ func (s *Server) User(ctx context.Context) (name string) {
 	}
 	md, _ := metadata.FromIncomingContext(ctx)
 	if token := tokenOf(md); len(token) > 0 && s.cfg.Auth.JWT == nil && s.cfg.Auth.Tokens != nil {
-		name, _ = s.cfg.Auth.Tokens.user(strings.TrimPrefix(token[0], "Bearer "))
+		name, _ = s.simpleUser(strings.TrimPrefix(token[0], "Bearer "))
 		return name
 	}
 	c, _ := s.caller(ctx)
@@ -94,19 +94,41 @@ func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, er
 	// Read the revision first. If the token is revoked in between, the revision is
 	// then too old, and the request is refused.
 	revision := s.cfg.Store.Auth().Revision()
-	user, ok := s.cfg.Auth.Tokens.user(token)
-	if index, valid := indexOf(token); !ok && valid && index > s.cfg.Node.Status().Applied {
-		// This member has not applied the entry that granted the token.
-		if err := s.readIndex(ctx); err != nil {
+	applied := s.cfg.Node.Glance().Applied
+	user, ok := s.simpleUser(token)
+	if index, valid := indexOf(token); !ok && valid && index > applied {
+		// This member may not have the entry that granted the token yet.
+		if err := s.readUsers(ctx); err != nil {
 			return kv.Caller{}, err
 		}
 		revision = s.cfg.Store.Auth().Revision()
-		user, ok = s.cfg.Auth.Tokens.user(token)
+		user, ok = s.simpleUser(token)
 	}
 	if !ok {
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
 	return kv.Caller{Name: user, Revision: revision}, nil
+}
+
+// simpleUser returns the user of a simple token. The command that grants the token need not be applied yet. A
+// client gets the token only when that command is committed.
+func (s *Server) simpleUser(token string) (user string, ok bool) {
+	tokens := s.cfg.Auth.Tokens
+	if tokens == nil {
+		return "", false
+	}
+	if user, ok = tokens.user(token); ok {
+		return user, true
+	}
+	secret, _, _ := strings.Cut(token, ".")
+	if index, valid := indexOf(token); valid && !strings.HasPrefix(secret, hashPrefix) {
+		for _, logged := range []string{hashSecret(secret), secret} {
+			if user, ok = s.cfg.Store.PendingLogin(logged, index); ok {
+				return user, true
+			}
+		}
+	}
+	return tokens.user(token) // the command may have been applied meanwhile
 }
 
 // commonName returns the common name of the verified client certificate, or "".

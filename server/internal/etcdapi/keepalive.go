@@ -5,24 +5,37 @@ import (
 	"errors"
 	"io"
 	"sync/atomic"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/kv"
 )
 
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
 
-// maxKeepAlives is the maximum number of requests of one stream that are handled
-// together.
-const maxKeepAlives = 1000
+const (
+	// maxKeepAlives is the maximum number of requests of one stream that are handled together.
+	maxKeepAlives = 1000
+	// undecidedRetry is the pause before a renewal is repeated about which the leader couldn't decide.
+	undecidedRetry = 50 * time.Millisecond
+)
+
+// renewal is a request of a keep-alive stream that has no response yet.
+type renewal struct {
+	id      int64
+	arrived time.Time
+}
 
 // LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. It responds in the order
 // of the requests. A client renews all its leases on one stream, so requests that
-// arrive while others are in flight are handled together.
+// arrive while others are in flight are handled together. For the same reason, later
+// requests overtake one about which the leader can't decide yet.
 func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 	ctx := stream.Context()
-	requests, received := make(chan int64, maxKeepAlives), make(chan error, 1)
+	requests, received := make(chan renewal, maxKeepAlives), make(chan error, 1)
 	var pending atomic.Int64
 	go func() { // ends with the stream, which gRPC ends when this method returns
 		defer close(requests)
@@ -40,35 +53,51 @@ func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 			}
 			pending.Add(1)
 			select {
-			case requests <- r.GetID():
+			case requests <- renewal{r.GetID(), time.Now()}:
 			case <-ctx.Done():
 				return
 			}
 		}
 	}()
-	for {
+	var batch []renewal
+	for incoming := requests; incoming != nil || len(batch) > 0; {
+		next, retry := incoming, (<-chan time.Time)(nil)
+		if len(batch) > 0 {
+			retry = time.After(undecidedRetry)
+		}
+		if len(batch) >= maxKeepAlives {
+			next = nil
+		}
 		select {
-		case id, ok := <-requests:
+		case r, ok := <-next:
 			if !ok {
 				if err := <-received; !errors.Is(err, io.EOF) {
 					return err
 				}
-				return nil
+				incoming = nil
+				continue
 			}
-			ids := []int64{id}
-			for len(requests) > 0 && len(ids) < maxKeepAlives { // nobody else receives from requests
-				ids = append(ids, <-requests)
+			batch = append(batch, r)
+			for len(incoming) > 0 && len(batch) < maxKeepAlives { // nobody else receives from requests
+				batch = append(batch, <-incoming)
 			}
-			if err := s.keepAlive(ctx, stream, ids); err != nil {
-				return err
-			}
-			pending.Add(-int64(len(ids)))
+		case <-retry:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-s.ending:
 			return rpctypes.ErrGRPCStopped
 		}
+		undecided, err := s.keepAlive(ctx, stream, batch)
+		if err != nil {
+			return err
+		}
+		if len(undecided) > 0 && time.Since(undecided[0].arrived) >= s.cfg.RequestTimeout {
+			return rpctypes.ErrGRPCTimeout
+		}
+		pending.Add(int64(len(undecided) - len(batch)))
+		batch = undecided
 	}
+	return nil
 }
 
 // keepAliveAtOnce is the fast path of a keep-alive: it renews the lease and sends the
@@ -76,7 +105,7 @@ func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 // nil, and the caller must use keepAlive.
 func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done bool, err error) {
 	header := s.header()
-	if s.mayRenew(stream.Context(), id) != nil {
+	if s.cfg.Store.AuthOutlook().Changes || s.mayUseLeases(stream.Context(), (*kv.Auth).MayWrite, id) != nil {
 		return false, nil // keepAlive returns the error
 	}
 	ttl, ok := s.cfg.Leases.RenewAtOnce(id)
@@ -87,33 +116,36 @@ func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done b
 	return err == nil, err
 }
 
-// keepAlive renews leases and sends a response for each. The header has the
-// revision from before the renewal, as in etcd: the lease still existed then.
-func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, ids []int64) error {
+// keepAlive renews leases and sends a response for each, except for the undecided ones. The header
+// has the revision from before the renewal, as in etcd: the lease still existed then.
+func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, batch []renewal) (undecided []renewal, _ error) {
 	header := s.header()
 	var refused error
-	for i, id := range ids {
-		if refused = s.mayRenew(ctx, id); refused != nil {
-			ids = ids[:i] // respond to the requests before this one, then end the stream
-			break
+	ids := make([]int64, 0, len(batch))
+	for _, r := range batch {
+		if refused = s.mayRenew(ctx, r.id); refused != nil {
+			break // respond to the requests before this one, then end the stream
 		}
+		ids = append(ids, r.id)
 	}
 	if len(ids) == 0 {
-		return refused
+		return nil, refused
 	}
 	bound, cancel := s.withRequestTimeout(ctx)
 	defer cancel()
 	ttls, err := s.cfg.Leases.Renew(bound, ids)
 	if cause := context.Cause(ctx); err != nil && cause != nil {
-		return cause
+		return nil, cause
 	}
 	if err != nil {
-		return s.toGRPC(err)
+		return nil, s.toGRPC(err)
 	}
 	for i, id := range ids {
-		if err := stream.Send(&pb.LeaseKeepAliveResponse{Header: header, ID: id, TTL: ttls[i]}); err != nil {
-			return err
+		if ttls[i] < 0 {
+			undecided = append(undecided, batch[i])
+		} else if err := stream.Send(&pb.LeaseKeepAliveResponse{Header: header, ID: id, TTL: ttls[i]}); err != nil {
+			return nil, err
 		}
 	}
-	return refused
+	return undecided, refused
 }

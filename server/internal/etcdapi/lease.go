@@ -3,8 +3,10 @@ package etcdapi
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/kv"
@@ -14,8 +16,8 @@ import (
 // remaining time, so the [Store] can't provide it. Errors are those of the [Node] or of
 // the context.
 type Leases interface {
-	// Renew renews leases. It returns the TTL of each in seconds, or 0 if there is
-	// no such lease.
+	// Renew renews leases. It returns the TTL of each in seconds, 0 if there is no
+	// such lease, or a negative number if the caller must ask again for this lease.
 	Renew(ctx context.Context, ids []int64) (ttls []int64, err error)
 	// RenewAtOnce renews a lease if no other member has to be asked. Otherwise ok
 	// is false.
@@ -116,9 +118,33 @@ func (s *leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest
 	return resp, nil
 }
 
-// mayRenew returns an error unless the caller may write all keys of the lease.
+// mayRenew returns an error unless the caller may write all keys of the lease. If a command that this member has
+// not applied may take that permission away, mayRenew first waits for the applier.
 func (s *Server) mayRenew(ctx context.Context, lease int64) error {
+	if o := s.cfg.Store.AuthOutlook(); o.Changes && !s.keepsPermission(ctx, o, lease) {
+		if err := s.readIndex(ctx); err != nil {
+			return s.toGRPC(err)
+		}
+	}
 	return s.mayUseLeases(ctx, (*kv.Auth).MayWrite, lease)
+}
+
+// keepsPermission reports whether the caller may still renew the lease after the changes of users in the log.
+func (s *Server) keepsPermission(ctx context.Context, o kv.AuthOutlook, lease int64) bool {
+	if !o.Auth.Enabled() {
+		return true
+	}
+	c, err := s.caller(ctx)
+	md, _ := metadata.FromIncomingContext(ctx)
+	if _, exists := o.Auth.User(c.Name); err != nil || !exists || len(tokenOf(md)) > 0 && slices.Contains(o.LoggedOut, c.Name) {
+		return false
+	}
+	c.Revision = o.Auth.Revision() // a change that doesn't concern the caller must not delay it
+	if o.Auth.MayAdminister(c) == nil {
+		return true
+	}
+	keys, err := s.cfg.Store.LeaseKeys(lease)
+	return err == nil && !slices.ContainsFunc(keys, func(key []byte) bool { return o.Auth.MayWrite(c, key, nil) != nil })
 }
 
 // mayReadLeases returns an error unless the caller may read all keys of the leases.

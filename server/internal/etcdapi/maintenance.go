@@ -86,7 +86,7 @@ func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentReq
 
 // Hash implements etcd's Maintenance.Hash. It includes all replicated state.
 func (s *maintenanceService) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse, error) {
-	sum, rev, err := s.cfg.Store.Hash(ctx)
+	sum, rev, err := s.cfg.Store.HashContent(ctx)
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc"
 
@@ -20,21 +19,25 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 		return next(ctx, req)
 	}
 	s.holdUntilMember(ctx, info.FullMethod, req)
-	if !s.hasLeader() && requiresLeader(ctx) && !s.awaitFirstLeader(ctx, info.FullMethod) {
-		return nil, rpctypes.ErrGRPCNoLeader
-	}
-	if err := s.admit(ctx, info.FullMethod, req); err != nil {
-		return nil, err
-	}
-	if err := s.checkQuota(ctx, req); err != nil {
-		return nil, err
-	}
-	return s.handleUnary(ctx, req, next)
+	return s.requireLeaderUnary(ctx, info.FullMethod, req, func(ctx context.Context) (any, error) {
+		if err := s.admit(ctx, info.FullMethod, req); err != nil {
+			return nil, err
+		}
+		if err := s.checkQuota(ctx, req); err != nil {
+			return nil, err
+		}
+		return s.handleUnary(ctx, req, next)
+	})
 }
 
 func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
+	}
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		if err := s.awaitRenewals(stream.Context()); err != nil {
+			return err
+		}
 	}
 	admit := func() error { return s.admit(stream.Context(), info.FullMethod, nil) }
 	if err := admit(); err != nil {

@@ -10,6 +10,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/route"
 )
 
 // requiresLeader reports whether the client accepts only members that know a
@@ -26,6 +30,60 @@ func (s *Server) hasLeader() bool { return s.cfg.Node.Glance().Leader != 0 }
 // a leader.
 func (s *Server) knowsLeader() bool { return s.hasLeader() || s.cfg.Node.Status().Leader != 0 }
 
+// isDisconnected reports whether this member knows a leader, but has lost its connections to that leader or, if it
+// leads itself, to a quorum.
+func (s *Server) isDisconnected() bool {
+	st := s.cfg.Node.Status()
+	voters, lost := 0, 0
+	for _, m := range st.Members {
+		down := !m.Connected && m.Err != ""
+		if m.ID == st.Leader && down {
+			return true
+		}
+		if m.Role == cluster.Voter {
+			voters++
+			if down {
+				lost++
+			}
+		}
+	}
+	return st.Leader == st.Self.ID && !st.Joint && lost > 0 && voters-lost <= voters/2
+}
+
+// awaitConnected delays a call while this member is about to lose its leader. A write that was passed to that leader
+// would have an unknown outcome, whereas "no leader" tells the client that it may try another member.
+func (s *Server) awaitConnected(ctx context.Context) {
+	interval := s.leaderCheckInterval() / checksPerTimeout
+	for end := time.Now().Add(3 * s.cfg.ElectionTimeout); s.isDisconnected() && time.Now().Before(end); {
+		if wait.Sleep(ctx, interval) != nil {
+			return
+		}
+	}
+}
+
+// requireLeaderUnary returns an error if the client requires a leader and this member knows none. Otherwise it
+// calls next, and ends that call if the leader is lost. A write that may be in a log then fails as after a timeout.
+func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any, next func(context.Context) (any, error)) (any, error) {
+	if !requiresLeader(ctx) {
+		return next(ctx)
+	}
+	s.awaitConnected(ctx)
+	if !s.hasLeader() && !s.awaitFirstLeader(ctx, method) {
+		return nil, rpctypes.ErrGRPCNoLeader
+	}
+	rule := route.OfRPC(method, req)
+	if rule.Permission == route.ByRequest && rule.State == route.AnyState {
+		return next(ctx) // locks and elections make calls that require a leader themselves
+	}
+	ctx, end := s.ledCalls.begin(ctx, s.leaderCheckInterval(), s.hasLeader)
+	defer end()
+	resp, err := next(ctx)
+	if err != nil && lostLeader(ctx) && rule.Audit != route.Change {
+		return nil, rpctypes.ErrGRPCNoLeader
+	}
+	return resp, err
+}
+
 // requireLeaderStream returns an error if the client requires a leader and this member
 // knows none. It also ends the stream when the leader is lost later. A member that was just
 // started first waits for a leader: etcd's client ends a watch on a "no leader" error, and
@@ -34,26 +92,28 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 	if !requiresLeader(stream.Context()) || s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
 	}
-	if err := s.waitUntilReady(stream.Context()); err != nil {
+	calls, hasLeader, awaitStart := &s.ledCalls, s.hasLeader, s.waitUntilReady
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		calls, hasLeader, awaitStart = &s.ledRenewals, s.knowsLeader, s.waitUntilLed
+	}
+	if err := awaitStart(stream.Context()); err != nil {
 		return err
 	}
-	streams, hasLeader := &s.ledStreams, s.hasLeader
-	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
-		streams, hasLeader = &s.ledRenewals, s.knowsLeader
-	}
-	if !hasLeader() {
+	if s.awaitConnected(stream.Context()); !hasLeader() {
 		return rpctypes.ErrGRPCNoLeader
 	}
-	l := &ledStream{ServerStream: stream}
-	l.ctx, l.cancel = context.WithCancelCause(stream.Context())
-	defer l.cancel(nil)
-	streams.add(l, s.cfg.ElectionTimeout, hasLeader)
-	defer streams.remove(l)
-	err := next(srv, l)
-	if cause := context.Cause(l.ctx); err != nil && errors.Is(cause, rpctypes.ErrGRPCNoLeader) {
-		return cause
+	ctx, end := calls.begin(stream.Context(), s.leaderCheckInterval(), hasLeader)
+	defer end()
+	err := next(srv, &ledStream{stream, ctx})
+	if err != nil && lostLeader(ctx) {
+		return rpctypes.ErrGRPCNoLeader
 	}
 	return err
+}
+
+// waitUntilLed is like waitUntilReady, but returns as soon as a leader is known. It doesn't wait for the applier.
+func (s *Server) waitUntilLed(ctx context.Context) error {
+	return s.toGRPC(s.await(ctx, func() bool { return s.caughtUp.Load() || s.knowsLeader() }))
 }
 
 func (s *Server) waitUntilReady(ctx context.Context) error {
@@ -72,65 +132,68 @@ func (s *Server) waitUntilReady(ctx context.Context) error {
 // ledStream is a stream whose context ends when the leader is lost.
 type ledStream struct {
 	grpc.ServerStream
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	ctx context.Context
 }
 
 func (l *ledStream) Context() context.Context { return l.ctx }
 
-// ledStreams is a set of open ledStreams. While it is not empty, one goroutine
-// checks whether there is a leader.
-type ledStreams struct {
-	mu   sync.Mutex
-	open map[*ledStream]struct{}
-	stop chan struct{} // closed when the last stream has ended
+// lostLeader reports whether a context of [ledCalls.begin] has ended because there is no leader.
+func lostLeader(ctx context.Context) bool {
+	return errors.Is(context.Cause(ctx), rpctypes.ErrGRPCNoLeader)
 }
 
-func (ls *ledStreams) add(l *ledStream, electionTimeout time.Duration, hasLeader func() bool) {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	if len(ls.open) == 0 {
-		ls.open, ls.stop = map[*ledStream]struct{}{}, make(chan struct{})
-		go ls.checkLeader(ls.stop, electionTimeout, hasLeader)
+const (
+	// checksPerTimeout is how often in an election timeout a member checks that it has a leader.
+	checksPerTimeout = 4
+	// maxLeaderless is the number of checks in a row without a leader after which calls end. That leaves time for
+	// an election. A member needs up to two election timeouts to notice a loss, so calls end within five.
+	maxLeaderless = 10
+)
+
+func (s *Server) leaderCheckInterval() time.Duration {
+	return max(s.cfg.ElectionTimeout/checksPerTimeout, time.Millisecond)
+}
+
+// ledCalls is a set of calls that require a leader. While it is not empty, a timer checks whether there is one.
+type ledCalls struct {
+	mu       sync.Mutex
+	open     map[context.Context]context.CancelCauseFunc
+	checking bool // check is scheduled
+}
+
+// begin adds a call. It returns a context that also ends when hasLeader has been false for too long. The caller
+// must call end.
+func (c *ledCalls) begin(ctx context.Context, interval time.Duration, hasLeader func() bool) (_ context.Context, end func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.checking {
+		c.checking, c.open = true, map[context.Context]context.CancelCauseFunc{}
+		time.AfterFunc(interval, func() { c.check(0, interval, hasLeader) })
 	}
-	ls.open[l] = struct{}{}
-}
-
-func (ls *ledStreams) remove(l *ledStream) {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	if delete(ls.open, l); len(ls.open) == 0 {
-		close(ls.stop)
+	c.open[ctx] = cancel
+	return ctx, func() {
+		cancel(nil)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.open, ctx)
 	}
 }
 
-func (ls *ledStreams) end(cause error) {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	for l := range ls.open {
-		l.cancel(cause)
+// check cancels all calls if there has been no leader for too long, and schedules the next check. leaderless is the
+// number of earlier checks in a row without a leader.
+func (c *ledCalls) check(leaderless int, interval time.Duration, hasLeader func() bool) {
+	if leaderless++; hasLeader() {
+		leaderless = 0
 	}
-}
-
-// maxLeaderless is the number of election timeouts without a leader after which
-// streams end, as in etcd.
-const maxLeaderless = 3
-
-// checkLeader cancels all streams when there has been no leader for too long.
-func (ls *ledStreams) checkLeader(stop <-chan struct{}, electionTimeout time.Duration, hasLeader func() bool) {
-	tick := time.NewTicker(electionTimeout)
-	defer tick.Stop()
-	for leaderless := 0; ; {
-		select {
-		case <-tick.C:
-		case <-stop:
-			return
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if leaderless >= maxLeaderless {
+		for _, cancel := range c.open {
+			cancel(rpctypes.ErrGRPCNoLeader)
 		}
-		if leaderless++; hasLeader() {
-			leaderless = 0
-		}
-		if leaderless >= maxLeaderless {
-			ls.end(rpctypes.ErrGRPCNoLeader)
-		}
+	}
+	if c.checking = len(c.open) > 0; c.checking {
+		time.AfterFunc(interval, func() { c.check(leaderless, interval, hasLeader) })
 	}
 }

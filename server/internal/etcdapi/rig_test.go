@@ -48,28 +48,33 @@ type fakeNode struct {
 }
 
 func (n *fakeNode) Propose(ctx context.Context, cmd []byte) (statemachine.Result, error) {
+	result, _, err := n.apply(ctx, cmd)
+	return result, err
+}
+
+func (n *fakeNode) apply(ctx context.Context, cmd []byte) (_ statemachine.Result, index uint64, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.proposals++
 	if n.before != nil {
 		if err := n.before(ctx); err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 	}
 	n.index++
 	res, err := n.store.Apply(n.index, []statemachine.Entry{{Index: n.index, Command: cmd, Wanted: true}})
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	n.statusMu.Lock()
 	n.status.Committed, n.status.Applied = n.index, n.index
 	n.statusMu.Unlock()
 	if n.after != nil {
 		if err := n.after(ctx); err != nil {
-			return nil, err
+			return nil, 0, err
 		}
 	}
-	return res[0], nil
+	return res[0], n.index, nil
 }
 
 func (n *fakeNode) ReadIndex(ctx context.Context) (uint64, error) {
@@ -82,6 +87,16 @@ func (n *fakeNode) ReadIndex(ctx context.Context) (uint64, error) {
 		}
 	}
 	return n.index, nil
+}
+
+func (n *fakeNode) Commit(ctx context.Context, cmd []byte) (uint64, error) {
+	_, index, err := n.apply(ctx, cmd)
+	return index, err
+}
+
+func (n *fakeNode) ReadAhead(ctx context.Context) (cluster.Horizon, error) {
+	index, err := n.ReadIndex(ctx)
+	return cluster.Horizon{Committed: index}, err
 }
 
 func (n *fakeNode) Glance() cluster.Glance {

@@ -28,7 +28,9 @@ import (
 // concurrently. Package muster documents them and their errors.
 type Node interface {
 	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
+	Commit(ctx context.Context, command []byte) (uint64, error)
 	ReadIndex(ctx context.Context) (uint64, error)
+	ReadAhead(ctx context.Context) (cluster.Horizon, error)
 	Status() *cluster.Status
 	Glance() cluster.Glance
 	Why() []event.Reason
@@ -51,9 +53,11 @@ type Store interface {
 	WatchStats() kv.WatchStats
 	LeaseKeys(id int64) ([][]byte, error)
 	Auth() *kv.Auth
+	AuthOutlook() kv.AuthOutlook
+	PendingLogin(simpleToken string, index uint64) (user string, ok bool)
 	Migration() *migrationstate.Record
 	Alarms() []*pb.AlarmMember
-	Hash(ctx context.Context) (sum uint32, rev int64, err error)
+	HashContent(ctx context.Context) (sum uint32, rev int64, err error)
 	HashKV(ctx context.Context, rev int64) (kv.KeysHash, error)
 	Export(ctx context.Context, progress func(percent int)) (*kv.Export, error)
 }
@@ -113,8 +117,8 @@ type Config struct {
 	// since it was started. Streams of clients that require a leader wait for it.
 	// Optional.
 	Ready func(context.Context) error
-	// ElectionTimeout is the cluster's election timeout. Streams opened with
-	// clientv3.WithRequireLeader end after three election timeouts without a leader. The
+	// ElectionTimeout is the cluster's election timeout. Requests and streams with
+	// clientv3.WithRequireLeader end after 2.5 election timeouts without a leader. The
 	// default is 1 s.
 	ElectionTimeout time.Duration
 	Auth            Authentication
@@ -148,13 +152,13 @@ type Server struct {
 	secret      string // identifies requests that the process sends to itself; see OnBehalf
 	start       startState
 	caughtUp    atomic.Bool
-	confirmed   atomic.Bool   // Config.LeaderAgrees has returned true
+	confirmed   atomic.Bool   // this member was found to have the current users; see mayUseOwnState
 	authEnabled chan struct{} // closed by EnableAuth
 	passwords   *budget.Slots
 	rootHash    func() []byte       // returns the hash of Authentication.RootPassword
 	held        *semaphore.Weighted // the memory of requests that wait in holdUntilMember
-	ledStreams  ledStreams
-	ledRenewals ledStreams                    // the keep-alive streams; see knowsLeader
+	ledCalls    ledCalls
+	ledRenewals ledCalls                      // the keep-alive streams; see knowsLeader
 	lastEvents  atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists

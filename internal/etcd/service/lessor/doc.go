@@ -35,16 +35,27 @@
 // leadership, and for the early election after a leader seems to have crashed.
 //
 // A renewal without a quorum only promises that a lease exists that the leader knows. For
-// any other lease, and while committed entries are not applied yet, the leader asks a
+// any other lease, and if its log holds a revocation of the lease, the leader asks a
 // quorum. So a leader that was not replaced never renews a lease that was reported as
 // revoked. A replaced leader could, if e < r. With the default election timeout that needs a
 // transfer of leadership, because followers wait for longer than DefaultMaxAge before any
 // other election.
 //
+// # A busy applier
+//
+// One command can keep the applier busy for longer than a TTL, so renewals never wait for it.
+// The leader has a quorum confirm it without applying the read index, and asks the store what
+// the commands in its log will make of the lease (kv.Store.LeaseOutlook). If only applying them
+// can tell, the lease is extended but the renewal is not acknowledged yet. A new leader that is
+// still applying acknowledges renewals in the same way. It counts no time until it has taken
+// the leases over, and then gives each its whole TTL.
+//
 // # Clocks
 //
 // To count the time of leases, the leader uses a monotonic clock. If the process was
 // stopped, the gap counts for at most [maxStep], because renewals may have been missed.
+// For the same reason the leader asks a quorum before each search for expired leases, and
+// counts at most [maxQuorumWait] of that wait.
 // To decide whether a confirmation is recent, all time counts: the larger value of the
 // monotonic clock and the wall clock. This requires that
 //

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/etcd/service"
@@ -69,6 +70,7 @@ func (k *Keeper) answer(ctx context.Context, _ cluster.NodeID, request []byte) (
 func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []int64, size int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(leaderTimeout, k.cfg.RequestTimeout))
 	defer cancel()
+	defer k.cancelIfReplaced(to, cancel)()
 	request := append(make([]byte, 0, 2+8*len(ids)), service.LeaseRequest, kind)
 	for _, id := range ids {
 		request = appendInt(request, id)
@@ -78,6 +80,23 @@ func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []in
 		err = fmt.Errorf("leases: the response of %s has %d bytes, want %d", to, len(response), size)
 	}
 	return response, err
+}
+
+// cancelIfReplaced calls cancel when this member no longer follows the given leader, until stop is called. A
+// leader that was replaced may never respond, and its successor counts the time of the leases already.
+func (k *Keeper) cancelIfReplaced(leader cluster.NodeID, cancel func()) (stop func()) {
+	stopped := make(chan struct{})
+	timer := time.AfterFunc(retryInterval, func() {
+		for k.glance().Leader == leader {
+			select {
+			case <-stopped:
+				return
+			case <-time.After(retryInterval):
+			}
+		}
+		cancel()
+	})
+	return func() { timer.Stop(); close(stopped) }
 }
 
 func (k *Keeper) askLeft(ctx context.Context, leader cluster.NodeID, id int64) (left, granted int64, o Outcome, err error) {

@@ -3,7 +3,6 @@ package lessor
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -22,13 +21,15 @@ import (
 const (
 	checkInterval   = 500 * time.Millisecond
 	revokePerSecond = 1000 // maximum number of expired leases, as in etcd
-	maxRevoking     = 64   // at the same time
+	maxCommitting   = 64   // maximum number of revocations in flight, and also of resets of checkpoints
 )
 
 // Node is the member on which a [Keeper] runs.
 type Node interface {
 	service.Proposer
+	Commit(ctx context.Context, command []byte) (uint64, error)
 	ReadIndex(ctx context.Context) (uint64, error)
+	ReadAhead(ctx context.Context) (cluster.Horizon, error)
 	Glance() cluster.Glance
 	Status() *cluster.Status
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
@@ -60,7 +61,8 @@ type Keeper struct {
 	mu     sync.Mutex // held to add goroutines to group
 	group  sync.WaitGroup
 
-	confirming atomic.Bool // a goroutine asks a quorum in advance
+	confirming atomic.Bool  // a goroutine asks a quorum in advance
+	resetting  atomic.Int32 // goroutines that reset checkpoints
 }
 
 // NewKeeper returns a Keeper. It works once its [Keeper.Service] runs.
@@ -117,7 +119,9 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 		if err != nil {
 			k.cfg.Logger.Debug("could not take over the leases; trying again", "term", term, "err", err)
 		}
-		if busy.CompareAndSwap(false, true) {
+		// A leader without a quorum can't renew leases, so it must not decide that they have expired.
+		confirmed := k.lessor.awaitQuorum(func() error { return k.confirm(ctx) }) == nil
+		if confirmed && busy.CompareAndSwap(false, true) {
 			revoking.Go(func() { k.revokeExpired(ctx); busy.Store(false) })
 		}
 		k.writeCheckpoints(ctx)
@@ -134,7 +138,18 @@ func (k *Keeper) migrating() bool { return k.cfg.Store.Migration().ReadOnly() }
 // ends a moment after the term.
 func (k *Keeper) leadership() Leadership {
 	g := k.cfg.Node.Glance()
-	return Leadership{Term: g.Term, Leads: g.Leader != 0 && g.Leader == g.Self && !k.migrating(), Applied: g.Applied >= g.Committed}
+	return Leadership{Term: g.Term, Leads: g.Leader != 0 && g.Leader == g.Self && !k.migrating(), Outlook: k.outlook}
+}
+
+// outlook implements Leadership.Outlook.
+func (k *Keeper) outlook(id int64) kv.LeaseOutlook {
+	return k.cfg.Store.LeaseOutlook(id, k.cfg.Node.Glance().Committed)
+}
+
+// confirm gets a read index, and doesn't wait until it is applied.
+func (k *Keeper) confirm(ctx context.Context) error {
+	_, err := k.cfg.Node.ReadAhead(ctx)
+	return err
 }
 
 // glance is like Node.Glance, but names the leader even if the disk of this follower has stalled,
@@ -154,11 +169,21 @@ func (k *Keeper) propose(ctx context.Context, command []byte) error {
 	return service.Propose(ctx, k.cfg.Node, k.cfg.RequestTimeout, command)
 }
 
-// revokeExpired revokes one batch of expired leases.
+// commit replicates a command, and doesn't wait until it is applied.
+func (k *Keeper) commit(ctx context.Context, command []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, k.cfg.RequestTimeout)
+	defer cancel()
+	_, err := k.cfg.Node.Commit(ctx, command)
+	return err
+}
+
+// revokeExpired revokes one batch of expired leases. Revocations that wait for the applier count as a part of the
+// batch, so that they don't pile up in the log.
 func (k *Keeper) revokeExpired(ctx context.Context) {
-	ids, term := k.lessor.Expired(int(revokePerSecond * checkInterval / time.Second))
+	const batch = int(revokePerSecond * checkInterval / time.Second)
+	ids, term := k.lessor.Expired(max(batch-k.cfg.Store.PendingExpiries(), 0))
 	var group errgroup.Group
-	group.SetLimit(maxRevoking)
+	group.SetLimit(maxCommitting)
 	for _, id := range ids {
 		group.Go(func() error { k.revoke(ctx, term, id); return nil })
 	}
@@ -169,11 +194,14 @@ func (k *Keeper) revoke(ctx context.Context, term uint64, id int64) {
 	if k.lessor.Term() != term || ctx.Err() != nil {
 		return
 	}
+	if o := k.outlook(id); o.Certain && !o.Exists {
+		return // a revocation is committed already
+	}
 	command, err := kv.EncodeLeaseExpiry(term, id)
 	if err == nil {
-		err = k.propose(ctx, command)
+		err = k.commit(ctx, command)
 	}
-	if err != nil && !errors.Is(err, kv.ErrLeaseNotFound) {
+	if err != nil {
 		k.cfg.Logger.Debug("could not revoke an expired lease; trying again", "lease", fmt.Sprintf("%016x", id), "err", err)
 	}
 }
@@ -187,7 +215,7 @@ func (k *Keeper) writeCheckpoints(ctx context.Context) {
 		}
 		command, err := kv.EncodeLeaseCheckpoint(term, seq, r)
 		if err == nil {
-			err = k.propose(ctx, command)
+			err = k.commit(ctx, command)
 		}
 		if err != nil {
 			k.cfg.Logger.Debug("could not write a lease checkpoint", "leases", len(r.Checkpoints), "err", err)

@@ -79,6 +79,18 @@ func (n *fakeNode) ReadIndex(context.Context) (uint64, error) {
 	return n.index, nil
 }
 
+func (n *fakeNode) Commit(ctx context.Context, cmd []byte) (uint64, error) {
+	_, err := n.Propose(ctx, cmd)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.index, err
+}
+
+func (n *fakeNode) ReadAhead(ctx context.Context) (cluster.Horizon, error) {
+	index, err := n.ReadIndex(ctx)
+	return cluster.Horizon{Committed: index}, err
+}
+
 func (n *fakeNode) Glance() cluster.Glance {
 	n.mu.Lock()
 	defer n.mu.Unlock()

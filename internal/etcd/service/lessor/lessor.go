@@ -16,6 +16,8 @@ import (
 const (
 	// maxStep is the maximum time that counts between two reads of the clock.
 	maxStep = time.Second
+	// maxQuorumWait is the maximum time that counts while the leader waits for a quorum.
+	maxQuorumWait = 200 * time.Millisecond
 	// revokeRetry is the time after which Expired returns a lease again, as in etcd.
 	revokeRetry = 3 * time.Second
 	// DefaultCheckpointInterval is the default time between two checkpoints of a
@@ -38,6 +40,7 @@ type Lessor struct {
 	electedTerm  uint64 // the last term that the member leads or led
 	electedAt    time.Time
 	confirmation confirmation
+	pausedAt     time.Time // later time doesn't count; zero unless the leader waits for a quorum
 
 	term     uint64           // for which the leases were taken over
 	leases   map[int64]*lease // nil if they were not taken over
@@ -214,12 +217,36 @@ func (l *Lessor) scheduleCheckpointLocked(e *lease) {
 }
 
 // readClockLocked advances l.now by the time elapsed since the previous call, but by
-// no more than maxStep, and returns l.now.
+// no more than maxStep and not beyond l.pausedAt, and returns l.now.
 func (l *Lessor) readClockLocked() time.Duration {
 	at := l.clock()
-	l.now += min(max(at.Sub(l.clockAt), 0), maxStep)
+	elapsed := at.Sub(l.clockAt)
+	if !l.pausedAt.IsZero() {
+		elapsed = min(elapsed, l.pausedAt.Sub(l.clockAt))
+	}
+	l.now += min(max(elapsed, 0), maxStep)
 	l.clockAt = at
 	return l.now
+}
+
+// awaitQuorum calls confirm, which asks a quorum whether this member still leads, and returns its error. No renewal
+// can be answered meanwhile, so at most maxQuorumWait of that time counts. Without leases, it asks nobody.
+func (l *Lessor) awaitQuorum(confirm func() error) error {
+	l.mu.Lock()
+	if len(l.leases) == 0 {
+		l.mu.Unlock()
+		return nil
+	}
+	l.pausedAt = l.clock().Add(maxQuorumWait)
+	l.mu.Unlock()
+
+	err := confirm()
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.readClockLocked()
+	l.pausedAt = time.Time{}
+	return err
 }
 
 // Expired returns up to limit expired leases, and the term for the commands that revoke

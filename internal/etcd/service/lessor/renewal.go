@@ -1,6 +1,8 @@
 package lessor
 
 import (
+	"slices"
+
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster/kv"
@@ -39,18 +41,19 @@ type Renewal struct {
 type Step int
 
 const (
-	// Confirm tells the caller to wait for a read index. The read index proves that the
-	// member still leads and has applied all entries committed earlier.
+	// Confirm tells the caller to get a read index. The read index proves that the member
+	// still leads. It need not be applied.
 	Confirm Step = iota
-	Propose      // propose the command and wait until it is applied
+	Propose      // propose the command and wait until it is committed
 	Done         // read the results
 )
 
 // Leadership is what a member knows about its own role.
 type Leadership struct {
-	Term    uint64
-	Leads   bool
-	Applied bool // all entries that are known to be committed are applied
+	Term  uint64
+	Leads bool
+	// Outlook returns what a lease will be when the member has applied its log; see [kv.Store.LeaseOutlook].
+	Outlook func(id int64) kv.LeaseOutlook
 }
 
 // NewRenewal returns a request to renew the given leases while this member leads in
@@ -69,36 +72,77 @@ func (r *Renewal) Next(now Leadership) (s Step, command []byte, err error) {
 		return Done, nil, errNotLeader
 	}
 	if r.round.term == 0 {
-		if now.Applied && len(r.ids) > 0 {
-			if r.results = r.l.renewAtOnce(r.term, r.ids); r.results != nil {
-				return Done, nil, nil
-			}
+		if len(r.ids) > 0 && r.renewAtOnce(now) {
+			return Done, nil, nil
 		}
 		r.round = r.l.confirmationNow(r.term)
 		return Confirm, nil, nil
 	}
 	r.l.confirm(r.round)
-	if r.reset != nil {
-		r.l.wasReset(r.reset, r.resetSeq)
+	proposed := r.reset != nil
+	if proposed {
+		r.noteReset(now)
 	}
 	r.results, r.reset, r.resetSeq = r.l.renew(r.term, r.ids)
-	if r.reset == nil {
+	for i, id := range r.ids {
+		r.results[i] = withOutlook(r.results[i], now.Outlook(id))
+	}
+	if r.reset == nil || proposed {
 		return Done, nil, nil
 	}
 	command, err = kv.EncodeLeaseCheckpoint(r.term, r.resetSeq, r.reset)
 	return Propose, command, err
 }
 
+// renewAtOnce renews the leases without a quorum, and reports whether that was possible for all of them.
+func (r *Renewal) renewAtOnce(now Leadership) bool {
+	r.results = r.l.renewAtOnce(r.term, r.ids)
+	for i, result := range r.results {
+		if withOutlook(result, now.Outlook(r.ids[i])) != result {
+			return false
+		}
+	}
+	return r.results != nil
+}
+
+// noteReset tells the lessor that the command that resets checkpoints is committed.
+func (r *Renewal) noteReset(now Leadership) {
+	r.l.wasReset(r.reset, r.resetSeq)
+	for _, c := range r.reset.Checkpoints {
+		if o := now.Outlook(c.ID); o.Certain && o.Exists { // the store may refuse the command
+			r.l.LeaseNoted(o.Lease)
+		}
+	}
+}
+
+// withOutlook corrects a result of the lessor, which knows only applied commands, by the rest of the log.
+//
+// The outlook must be newer than the result. A lease that the lessor doesn't count, but that exists afterwards,
+// gets its whole TTL when the lessor learns of it. In the other order, the lease could have expired in between.
+func withOutlook(r Result, o kv.LeaseOutlook) Result {
+	switch {
+	case !o.Certain:
+		return Result{Outcome: Retry}
+	case !o.Exists:
+		return Result{Outcome: NotFound}
+	case r.Outcome == Retry:
+		return r
+	case r.Outcome == NotFound && o.Remaining != 0:
+		return Result{Outcome: Retry} // the checkpoint can be reset only after the leases are taken over
+	}
+	return Result{Found, o.TTL}
+}
+
 // AtOnce reports whether the leases were renewed without asking a quorum.
 func (r *Renewal) AtOnce() bool { return r.round.term == 0 }
 
-// Results returns one result per lease, in the order of the IDs.
+// Results returns one result per lease, in the order of the IDs. After the step Propose, the leases that
+// need the command have the outcome Retry.
 func (r *Renewal) Results() []Result { return r.results }
 
 // renewAtOnce renews leases without contacting a quorum. It changes nothing and
 // returns nil if the leadership was not confirmed recently, or if any lease is
-// unknown, has expired or has a checkpoint. All entries known to be committed must be
-// applied before the call.
+// unknown, has expired or has a checkpoint.
 func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +160,8 @@ func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 }
 
 // renew renews leases and returns one result per ID. The caller must have waited for a
-// read index after the renewal request arrived.
+// read index after the renewal request arrived. The outcome is NotFound for each lease
+// whose time the lessor doesn't count.
 //
 // A lease with a checkpoint is not renewed, and its outcome is Retry. The results
 // reset and seq then describe a command that clears the checkpoints. The caller must
@@ -125,7 +170,7 @@ func (l *Lessor) renew(term uint64, ids []int64) (results []Result, reset *pb.Le
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.leases == nil || l.term != term {
-		return make([]Result, len(ids)), nil, 0 // Retry: the leases are not taken over yet
+		return slices.Repeat([]Result{{Outcome: NotFound}}, len(ids)), nil, 0
 	}
 	l.readClockLocked()
 	return l.renewLocked(ids)
@@ -162,7 +207,7 @@ func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadlin
 // or was proposed and may still be applied.
 func (e *lease) hasCheckpoint() bool { return e.checkpoint != 0 || e.checkpointSeq != 0 }
 
-// wasReset records that a command that clears lease checkpoints was applied. Its
+// wasReset records that a command that clears lease checkpoints was committed. Its
 // arguments are the request and the sequence number that renew returned. Checkpoints
 // with a lower sequence number that are still in flight no longer matter, because the
 // store will refuse them.

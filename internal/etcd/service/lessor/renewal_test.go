@@ -30,7 +30,9 @@ func (h *hand) ask(t *testing.T, now Leadership, ids ...int64) (*Renewal, Step) 
 	return e, step
 }
 
-var settled = Leadership{Term: 3, Leads: true, Applied: true}
+var settled = Leadership{Term: 3, Leads: true, Outlook: func(id int64) kv.LeaseOutlook {
+	return kv.LeaseOutlook{Lease: kv.Lease{ID: id, TTL: map[int64]int64{1: 10, 2: 3600, 3: 5}[id]}, Exists: id != 9, Certain: true}
+}}
 
 // wants checks the first step of a renewal: Done if no quorum has to be asked, or
 // Confirm.
@@ -115,8 +117,11 @@ func TestNotAtOnce(t *testing.T) {
 	if left, _, _ := h.l.Remaining(3, 1); left != 10*time.Second-time.Millisecond {
 		t.Errorf("lease 1 has %v", left)
 	}
-	if e, step := h.ask(t, Leadership{Term: 3, Leads: true}, 1); step != Confirm {
-		t.Errorf("step %d, %v, though not all is applied", step, e.Results())
+	for _, o := range []kv.LeaseOutlook{{}, {Certain: true}} {
+		revoking := Leadership{Term: 3, Leads: true, Outlook: func(int64) kv.LeaseOutlook { return o }}
+		if e, step := h.ask(t, revoking, 1); step != Confirm {
+			t.Errorf("step %d, %v, though the log holds a revocation", step, e.Results())
+		}
 	}
 	h.pass(DefaultCheckpointInterval)
 	if r, _, _ := h.l.Checkpoints(); len(r.GetCheckpoints()) != 1 {
@@ -272,7 +277,7 @@ func TestConfirmedAhead(t *testing.T) {
 				}
 				time.Sleep(10 * time.Millisecond)
 			}
-			if rounds := n.rounds(); waited != 1 || rounds < 100 || rounds > 210 {
+			if rounds := n.rounds(); waited != 1 || rounds < 100 || rounds > 230 {
 				t.Errorf("%d renewals waited, want the first; there were %d rounds in 10 s", waited, rounds)
 			}
 		})
@@ -306,27 +311,6 @@ func TestDeposedAtOnce(t *testing.T) {
 		n.elect(t, k, 5)
 		if got, err := k.Renew(t.Context(), []int64{7}); err != nil || got[0] != 60 || n.rounds() == before {
 			t.Errorf("renewed by one that leads again: %v, %v, and a quorum was asked %d times", got, err, n.rounds()-before)
-		}
-	})
-}
-
-// TestUnsettled: a committed entry that is not applied yet may revoke the lease, so
-// the leader waits for it.
-func TestUnsettled(t *testing.T) {
-	alone(t, func(t *testing.T, n *fakeNode, k *Keeper) {
-		if _, err := k.Renew(t.Context(), []int64{7}); err != nil {
-			t.Fatal(err)
-		}
-		n.mu.Lock()
-		n.glance.Committed++
-		n.onRead = func() { n.glance.Applied++ }
-		n.mu.Unlock()
-		before := n.rounds()
-		if _, err := k.Renew(t.Context(), []int64{7}); err != nil || n.rounds() != before+1 {
-			t.Errorf("renewed at once: %d rounds, %v", n.rounds()-before, err)
-		}
-		if _, err := k.Renew(t.Context(), []int64{7}); err != nil || n.rounds() != before+1 {
-			t.Errorf("not renewed at once: %d rounds, %v", n.rounds()-before, err)
 		}
 	})
 }

@@ -16,13 +16,19 @@ const (
 	retryInterval = 50 * time.Millisecond
 	// leaderTimeout limits one attempt to ask the leader, or a quorum in advance.
 	leaderTimeout = 3 * time.Second
+	// maxUndecided is how long Renew delays other leases for one about which the leader can't decide yet.
+	maxUndecided = 2 * retryInterval
 )
+
+// Undecided stands for the TTL of a lease that may be about to end. The caller of [Keeper.Renew] should ask again.
+const Undecided = -1
 
 var errNotLeader = errors.New("leases: this member is not the leader")
 
-// Renew renews leases. It returns the TTL of each in seconds, or 0 if there is no such
-// lease. If there is no leader in time, it returns muster.ErrNotLeader, and during a migration
-// kv.ErrMigrating. After an error, some leases may have been renewed.
+// Renew renews leases. It returns the TTL of each in seconds, 0 if there is no such lease, or
+// [Undecided]. It doesn't wait for the applier of any member. If there is no leader in time, it
+// returns muster.ErrNotLeader, and during a migration kv.ErrMigrating. After an error, some leases
+// may have been renewed.
 func (k *Keeper) Renew(ctx context.Context, ids []int64) (ttls []int64, err error) {
 	if k.migrating() {
 		return nil, kv.ErrMigrating
@@ -32,6 +38,7 @@ func (k *Keeper) Renew(ctx context.Context, ids []int64) (ttls []int64, err erro
 	for i := range ids {
 		open[i] = i
 	}
+	began := time.Now()
 	err = k.retry(ctx, func(ctx context.Context, g cluster.Glance) (done bool, err error) {
 		request := make([]int64, len(open))
 		for i, at := range open {
@@ -49,11 +56,11 @@ func (k *Keeper) Renew(ctx context.Context, ids []int64) (ttls []int64, err erro
 		rest := open[:0]
 		for i, at := range open {
 			if ttls[at] = results[i].TTL; results[i].Outcome == Retry {
-				rest = append(rest, at)
+				ttls[at], rest = Undecided, append(rest, at)
 			}
 		}
 		open = rest
-		return len(open) == 0, nil
+		return len(open) == 0 || time.Since(began) >= maxUndecided, nil
 	})
 	return ttls, err
 }
@@ -150,9 +157,9 @@ func (k *Keeper) renewAsLeader(ctx context.Context, term uint64, ids []int64) ([
 		}
 		switch step {
 		case Confirm:
-			_, err = k.cfg.Node.ReadIndex(ctx)
+			err = k.confirm(ctx)
 		case Propose:
-			err = k.propose(ctx, command)
+			return k.resetCheckpoints(r, command), k.checkLeader(term)
 		case Done:
 			if r.AtOnce() {
 				k.confirmInAdvance(term)
@@ -162,6 +169,31 @@ func (k *Keeper) renewAsLeader(ctx context.Context, term uint64, ids []int64) ([
 		if err != nil {
 			return nil, err
 		}
+	}
+}
+
+// resetCheckpoints carries out the step Propose of r, and returns the results. If that takes long, it goes on in
+// the background, and the leases that need it get the outcome Retry. The other leases must not wait for a disk.
+func (k *Keeper) resetCheckpoints(r *Renewal, command []byte) []Result {
+	before, after := r.Results(), make(chan []Result, 1)
+	reset := func() {
+		defer k.resetting.Add(-1)
+		if k.commit(k.ctx, command) != nil {
+			return
+		}
+		if _, _, err := r.Next(k.leadership()); err == nil {
+			after <- r.Results()
+		}
+	}
+	if k.resetting.Add(1) > maxCommitting || !k.spawn(reset) {
+		k.resetting.Add(-1)
+		return before
+	}
+	select {
+	case results := <-after:
+		return results
+	case <-time.After(retryInterval):
+		return before
 	}
 }
 

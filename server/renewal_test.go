@@ -1,0 +1,441 @@
+package server_test
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/servertest"
+)
+
+const renewalInterval = 250 * time.Millisecond
+
+// leaseTest is a cluster of three members.
+type leaseTest struct {
+	*servertest.Cluster
+	t    *testing.T
+	root context.Context // for the requests of root
+	dial func(*servertest.Host) *grpc.ClientConn
+}
+
+func runLeaseTest(t *testing.T, prepare func(*servertest.Host), test func(*leaseTest)) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		c.Found(3, prepare)
+		time.Sleep(5 * time.Second) // the grace of the first leader ends
+		test(&leaseTest{Cluster: c, t: t, root: t.Context(), dial: (*servertest.Host).Conn})
+	})
+}
+
+func (lt *leaseTest) must(_ any, err error) {
+	lt.t.Helper()
+	if err != nil {
+		lt.t.Fatal(err)
+	}
+}
+
+// grant grants a lease, and attaches the key "a/ID".
+func (lt *leaseTest) grant(id, ttl int64) {
+	lt.t.Helper()
+	conn := lt.dial(lt.Leader())
+	lt.must(pb.NewLeaseClient(conn).LeaseGrant(lt.root, &pb.LeaseGrantRequest{ID: id, TTL: ttl}))
+	lt.must(pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: fmt.Append(nil, "a/", id), Lease: id}))
+}
+
+// exists reports whether the key of a lease exists. It waits for the applier.
+func (lt *leaseTest) exists(id int64) bool {
+	lt.t.Helper()
+	resp, err := pb.NewKVClient(lt.dial(lt.Leader())).Range(lt.root, &pb.RangeRequest{Key: fmt.Append(nil, "a/", id)})
+	lt.must(nil, err)
+	return resp.Count == 1
+}
+
+// send sends a request that may not return before a stall ends, and waits until it is in the log.
+func (lt *leaseTest) send(request func(*grpc.ClientConn)) {
+	conn := lt.dial(lt.Leader())
+	go request(conn)
+	time.Sleep(100 * time.Millisecond)
+}
+
+// stall blocks the appliers of the hosts with a put, until resume is called.
+func (lt *leaseTest) stall(hosts ...*servertest.Host) (resume func()) {
+	for _, h := range hosts {
+		h.SetApplyDelay(time.Hour)
+	}
+	lt.send(func(conn *grpc.ClientConn) { pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte("slow")}) })
+	return func() {
+		for _, h := range hosts {
+			h.SetApplyDelay(0)
+		}
+		time.Sleep(600 * time.Millisecond) // a revocation that is due gets applied
+	}
+}
+
+// login returns a context for the requests of a user, whose password is its name.
+func (lt *leaseTest) login(conn *grpc.ClientConn, user string) (context.Context, error) {
+	resp, err := pb.NewAuthClient(conn).Authenticate(lt.t.Context(), &pb.AuthenticateRequest{Name: user, Password: user})
+	return metadata.AppendToOutgoingContext(lt.t.Context(), rpctypes.TokenFieldNameGRPC, resp.GetToken()), err
+}
+
+// enableAuth adds root, and the users ann and bob, who may write the keys below "a/".
+func (lt *leaseTest) enableAuth() {
+	conn := lt.dial(lt.Leader())
+	auth, ctx := pb.NewAuthClient(conn), lt.root
+	for _, name := range []string{"root", "ann", "bob"} {
+		lt.must(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: name, Password: name}))
+		lt.must(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name}))
+		lt.must(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: name, Role: name}))
+		keys := &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("a/"), RangeEnd: []byte("a0")}
+		lt.must(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: keys}))
+	}
+	lt.must(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+	var err error
+	lt.root, err = lt.login(conn, "root")
+	lt.must(nil, err)
+}
+
+// renewOnce renews a lease on a new stream, as etcd's client does, and returns its TTL.
+func renewOnce(ctx context.Context, conn *grpc.ClientConn, id int64) (int64, error) {
+	ctx, cancel := context.WithTimeout(requireLeader(ctx), time.Second)
+	defer cancel()
+	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return renewOn(stream, id)
+}
+
+func renewOn(stream pb.Lease_LeaseKeepAliveClient, id int64) (int64, error) {
+	stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) // Recv returns the error
+	resp, err := stream.Recv()
+	return resp.GetTTL(), err
+}
+
+// keepRenewing calls renew at intervals for the time d. Each call must promptly return a TTL.
+func (lt *leaseTest) keepRenewing(d time.Duration, renew func() (int64, error)) {
+	lt.t.Helper()
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(renewalInterval) {
+		began := time.Now()
+		if ttl, err := renew(); err != nil || ttl <= 0 || time.Since(began) > renewalInterval {
+			lt.t.Fatalf("a renewal returned %d, %v after %v", ttl, err, time.Since(began))
+		}
+	}
+}
+
+// onEachMember returns a function that renews a lease through one member after the other.
+func (lt *leaseTest) onEachMember(renew func(*grpc.ClientConn) (int64, error)) func() (int64, error) {
+	var conns []*grpc.ClientConn
+	for _, h := range lt.Running() {
+		conns = append(conns, lt.dial(h))
+	}
+	return func() (int64, error) {
+		conns = append(conns[1:], conns[0])
+		return renew(conns[0])
+	}
+}
+
+// renewer is like onEachMember for root and new streams.
+func (lt *leaseTest) renewer(id int64) func() (int64, error) {
+	return lt.onEachMember(func(conn *grpc.ClientConn) (int64, error) { return renewOnce(lt.root, conn, id) })
+}
+
+// survivesStall checks that lease 1 can be renewed while the appliers of the hosts stall, and that lease 2, which
+// nobody renews, ends.
+func (lt *leaseTest) survivesStall(d time.Duration, renew func() (int64, error), hosts ...*servertest.Host) {
+	lt.t.Helper()
+	lt.grant(1, 2)
+	lt.grant(2, 2)
+	resume := lt.stall(hosts...)
+	lt.keepRenewing(d, renew)
+	resume()
+	if !lt.exists(1) || lt.exists(2) {
+		lt.t.Errorf("the lease that was renewed exists: %t; the other one: %t", lt.exists(1), lt.exists(2))
+	}
+}
+
+func TestRenewalsDuringStall(t *testing.T) {
+	for name, renewer := range map[string]func(*leaseTest) func() (int64, error){
+		"new streams": func(lt *leaseTest) func() (int64, error) { return lt.renewer(1) },
+		"one stream": func(lt *leaseTest) func() (int64, error) {
+			stream, err := pb.NewLeaseClient(lt.Followers()[0].Conn()).LeaseKeepAlive(lt.root)
+			lt.must(nil, err)
+			return func() (int64, error) { return renewOn(stream, 1) }
+		},
+		"JSON": func(lt *leaseTest) func() (int64, error) {
+			url := "http://" + lt.Followers()[0].ClientAddr() + "/v3/lease/keepalive"
+			return func() (int64, error) {
+				resp, err := lt.HTTP(nil).Post(url, "application/json", strings.NewReader(`{"ID":1}`))
+				lt.must(nil, err)
+				defer resp.Body.Close()
+				body, err := io.ReadAll(resp.Body)
+				return int64(strings.Count(string(body), `"TTL":"2"`)), err
+			}
+		},
+		"a login for each stream": func(lt *leaseTest) func() (int64, error) {
+			lt.enableAuth()
+			logins := lt.Leader().Conn()
+			return lt.onEachMember(func(conn *grpc.ClientConn) (int64, error) {
+				ctx, err := lt.login(logins, "ann")
+				lt.must(nil, err)
+				return renewOnce(ctx, conn, 1)
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, nil, func(lt *leaseTest) { lt.survivesStall(15*time.Second, renewer(lt), lt.Hosts()...) })
+		})
+	}
+}
+
+func TestRenewalsWithCertificateDuringStall(t *testing.T) {
+	token := muster.NewToken(0)
+	runLeaseTest(t, func(h *servertest.Host) { h.Config.Node.Token = token }, func(lt *leaseTest) {
+		as := func(user string) func(*servertest.Host) *grpc.ClientConn {
+			key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+			chain, err := lt.Leader().Server().Node().Authority().Issue(lt.t.Context(), user, key.Public(), time.Hour)
+			lt.must(nil, err)
+			pair := tls.Certificate{PrivateKey: key}
+			for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {
+				pair.Certificate = append(pair.Certificate, block.Bytes)
+			}
+			config := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}}
+			return func(h *servertest.Host) *grpc.ClientConn { return lt.Dial(h.ClientAddr(), config) }
+		}
+		root, ann, stranger := as("root"), as("ann"), as("stranger")
+		lt.dial = root
+		lt.enableAuth()
+		hosts, i := lt.Hosts(), 0
+		lt.survivesStall(6*time.Second, func() (int64, error) {
+			i++
+			return renewOnce(lt.t.Context(), ann(hosts[i%3]), 1)
+		}, hosts...)
+
+		defer lt.stall(hosts...)()
+		if ttl, err := renewOnce(lt.t.Context(), stranger(hosts[0]), 1); err == nil {
+			lt.t.Errorf("a certificate without a user has renewed the lease: %d", ttl)
+		}
+	})
+}
+
+func TestRenewalsWhileStallMovesLeadership(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		old := lt.Leader()
+		lt.survivesStall(20*time.Second, lt.renewer(1), old)
+		if lt.Leader() == old {
+			lt.t.Error("the stalled member still leads")
+		}
+	})
+}
+
+func TestRenewalsWhileNewLeaderApplies(t *testing.T) {
+	for name, lose := range map[string]func(*leaseTest){
+		"killed": func(lt *leaseTest) { lt.Leader().Kill() },
+		"silent": func(lt *leaseTest) { lt.Net.Partition([]string{lt.Leader().Name}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, nil, func(lt *leaseTest) {
+				lt.grant(1, 2)
+				old, conn := lt.Leader(), lt.Followers()[0].Conn()
+				resume := lt.stall(lt.Hosts()...)
+				lose(lt)
+				eventually.True(lt.t, "another member leads", func() bool { return lt.Leader() != nil && lt.Leader() != old })
+				time.Sleep(renewalInterval)
+				lt.keepRenewing(6*time.Second, func() (int64, error) { return renewOnce(lt.root, conn, 1) })
+				resume()
+				if !lt.exists(1) {
+					lt.t.Fatal("the lease has expired")
+				}
+				time.Sleep(3 * time.Second)
+				if lt.exists(1) {
+					lt.t.Error("the lease doesn't end without renewals")
+				}
+			})
+		})
+	}
+}
+
+// A renewal that was forwarded to a silent leader must reach its successor in time.
+func TestRenewalFollowsNewLeader(t *testing.T) {
+	runLeaseTest(t, shortElections, func(lt *leaseTest) {
+		lt.grant(1, 1)
+		conn := lt.Followers()[0].Conn()
+		lt.Net.Partition([]string{lt.Leader().Name})
+		if ttl, err := renewOnce(lt.root, conn, 1); ttl != 1 {
+			lt.t.Errorf("got %d, %v", ttl, err)
+		}
+	})
+}
+
+func TestRenewalsOnRestartedMemberDuringStall(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		h := lt.Followers()[0]
+		time.Sleep(time.Second) // h applies the changes of users
+		h.Stop()
+		lt.grant(1, 60)
+		defer lt.stall(lt.Hosts()...)()
+		lt.must(nil, h.Start())
+		time.Sleep(2 * time.Second)
+		conn := h.Conn()
+		ctx, err := lt.login(conn, "ann")
+		lt.must(nil, err)
+		lt.keepRenewing(time.Second, func() (int64, error) { return renewOnce(ctx, conn, 1) })
+		if ttl, err := renewOnce(lt.t.Context(), conn, 1); err == nil {
+			lt.t.Errorf("a caller without a user has renewed the lease: %d", ttl)
+		}
+	})
+}
+
+func TestRenewalOfLeaseThatLeaderHasNotApplied(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		defer lt.stall(lt.Leader())()
+		lt.must(pb.NewLeaseClient(lt.Followers()[0].Conn()).LeaseGrant(lt.root, &pb.LeaseGrantRequest{ID: 1, TTL: 2}))
+		lt.keepRenewing(4*time.Second, lt.renewer(1))
+	})
+}
+
+func TestRenewalResetsCheckpointDuringStall(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.grant(1, 400)
+		time.Sleep(301 * time.Second)
+		resume := lt.stall(lt.Hosts()...)
+		lt.keepRenewing(time.Second, lt.renewer(1))
+		lt.Leader().Kill()
+		resume()
+		time.Sleep(2 * time.Second)
+		resp, err := pb.NewLeaseClient(lt.Leader().Conn()).LeaseTimeToLive(lt.root, &pb.LeaseTimeToLiveRequest{ID: 1})
+		if resp.GetTTL() < 390 {
+			lt.t.Errorf("the next leader says %v, %v", resp, err)
+		}
+	})
+}
+
+func TestNoRenewalOfLeaseWhoseRevocationIsInTheLog(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.grant(1, 60)
+		lt.grant(2, 2)
+		defer lt.stall(lt.Hosts()...)()
+		lt.keepRenewing(time.Millisecond, lt.renewer(1))
+		lt.send(func(conn *grpc.ClientConn) {
+			pb.NewLeaseClient(conn).LeaseRevoke(lt.root, &pb.LeaseRevokeRequest{ID: 1})
+		})
+		time.Sleep(3 * time.Second) // lease 2 expires
+		check := func() {
+			for _, id := range []int64{1, 2} {
+				for renew, i := lt.renewer(id), 0; i < 6; i++ {
+					if ttl, err := renew(); ttl != 0 || err != nil {
+						lt.t.Fatalf("lease %d: got %d, %v", id, ttl, err)
+					}
+				}
+			}
+		}
+		check()
+
+		// The next leader finds the revocations in the log that it has stored.
+		for _, h := range lt.Hosts() {
+			h.Kill()
+			lt.must(nil, h.Start())
+		}
+		time.Sleep(5 * time.Second)
+		for _, h := range lt.Hosts() {
+			if ttl, _ := renewOnce(lt.root, h.Conn(), 1); ttl != 0 {
+				lt.t.Errorf("after a restart: got %d", ttl)
+			}
+		}
+	})
+}
+
+// Whether a user may revoke a lease is known only when the command is applied. That must neither end the lease, nor
+// delay the other leases of the stream.
+func TestUndecidedRenewalDelaysNoOther(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		lt.enableAuth()
+		lt.grant(1, 2)
+		lt.grant(2, 2)
+		conn := lt.Followers()[0].Conn()
+		lt.must(pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte("only root"), Lease: 2}))
+		ann, err := lt.login(conn, "ann")
+		lt.must(nil, err)
+		resume := lt.stall(lt.Hosts()...)
+		lt.send(func(conn *grpc.ClientConn) { pb.NewLeaseClient(conn).LeaseRevoke(ann, &pb.LeaseRevokeRequest{ID: 2}) })
+		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(lt.root)
+		lt.must(nil, err)
+		lt.must(nil, stream.Send(&pb.LeaseKeepAliveRequest{ID: 2}))
+		for range 10 {
+			lt.must(nil, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+			if resp, err := stream.Recv(); resp.GetID() != 1 || resp.GetTTL() != 2 {
+				lt.t.Fatalf("got %v, %v", resp, err)
+			}
+			time.Sleep(renewalInterval)
+		}
+		resume()
+		if resp, err := stream.Recv(); resp.GetID() != 2 || resp.GetTTL() != 2 {
+			lt.t.Errorf("after the revocation was refused: %v, %v", resp, err)
+		}
+	})
+}
+
+func TestNoRenewalByUserWhoseRemovalIsInTheLog(t *testing.T) {
+	for name, remove := range map[string]func(context.Context, pb.AuthClient){
+		"deleted": func(ctx context.Context, a pb.AuthClient) { a.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "bob"}) },
+		"role revoked": func(ctx context.Context, a pb.AuthClient) {
+			a.UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "bob"})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, nil, func(lt *leaseTest) {
+				lt.enableAuth()
+				lt.grant(1, 2)
+				conn := lt.Leader().Conn()
+				ann, _ := lt.login(conn, "ann")
+				bob, _ := lt.login(conn, "bob")
+				defer lt.stall(lt.Leader())()
+				remove(lt.root, pb.NewAuthClient(lt.Followers()[0].Conn()))
+				var wg sync.WaitGroup
+				defer wg.Wait()
+				wg.Go(func() {
+					if ttl, err := renewOnce(bob, conn, 1); err == nil {
+						lt.t.Errorf("bob has renewed the lease: %d", ttl)
+					}
+				})
+				lt.keepRenewing(4*time.Second, func() (int64, error) { return renewOnce(ann, conn, 1) })
+			})
+		})
+	}
+}
+
+// A leader keeps its role for a while without a quorum, but can't answer renewals.
+func TestTimeWithoutQuorumDoesNotCount(t *testing.T) {
+	slowElections := func(h *servertest.Host) { h.Config.Node.ElectionTimeout = 4 * time.Second }
+	runLeaseTest(t, slowElections, func(lt *leaseTest) {
+		lt.grant(1, 6)
+		leader := lt.Leader()
+		time.Sleep(4 * time.Second)
+		lt.Net.Partition([]string{leader.Name, servertest.ClientHost})
+		time.Sleep(3 * time.Second)
+		lt.Net.Heal()
+		eventually.NoError(lt.t, "the leader has a quorum again", func() error {
+			ttl, err := renewOnce(lt.root, leader.Conn(), 1)
+			if err == nil && ttl != 6 {
+				lt.t.Errorf("got a TTL of %d", ttl)
+			}
+			return err
+		})
+	})
+}

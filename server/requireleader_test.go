@@ -1,0 +1,112 @@
+package server_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/musterhq/muster/internal/testkit/servertest"
+)
+
+const shortElectionTimeout = 100 * time.Millisecond
+
+func shortElections(h *servertest.Host) {
+	h.Config.Node.HeartbeatInterval, h.Config.Node.ElectionTimeout = shortElectionTimeout/10, shortElectionTimeout
+}
+
+func requireLeader(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}
+
+// untilError sends a request on a new stream, and returns the error that ends the stream.
+func untilError[Req, Resp any](stream grpc.BidiStreamingClient[Req, Resp], err error, req *Req) error {
+	if err == nil {
+		stream.Send(req) // Recv returns the error
+	}
+	for err == nil {
+		_, err = stream.Recv()
+	}
+	return err
+}
+
+// callsOfEachKind returns calls that need a leader, by name.
+func callsOfEachKind(ctx context.Context, conn *grpc.ClientConn) map[string]func() error {
+	errOf := func(_ any, err error) error { return err }
+	kv, lease, key := pb.NewKVClient(conn), pb.NewLeaseClient(conn), []byte("k")
+	return map[string]func() error{
+		"put":          func() error { return errOf(kv.Put(ctx, &pb.PutRequest{Key: key})) },
+		"range":        func() error { return errOf(kv.Range(ctx, &pb.RangeRequest{Key: key})) },
+		"compact":      func() error { return errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 1})) },
+		"time to live": func() error { return errOf(lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1})) },
+		"login":        func() error { return errOf(pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{})) },
+		"range stream": func() error {
+			stream, err := kv.RangeStream(ctx, &pb.RangeRequest{Key: key})
+			if err != nil {
+				return err
+			}
+			return errOf(stream.Recv())
+		},
+		"keep-alive": func() error {
+			stream, err := lease.LeaseKeepAlive(ctx)
+			return untilError(stream, err, &pb.LeaseKeepAliveRequest{ID: 1})
+		},
+		"watch": func() error {
+			stream, err := pb.NewWatchClient(conn).Watch(ctx)
+			create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: key}}
+			return untilError(stream, err, &pb.WatchRequest{RequestUnion: create})
+		},
+	}
+}
+
+func TestNoLeaderWithinFiveElectionTimeouts(t *testing.T) {
+	for _, how := range []string{"killed", "stopped", "silent"} {
+		for _, led := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, survivor led %t", how, led), func(t *testing.T) {
+				servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+					c.Found(3, shortElections)
+					survivor := c.Followers()[0]
+					if led {
+						survivor = c.Leader()
+					}
+					time.Sleep(time.Second)
+					for _, h := range c.Hosts() {
+						switch {
+						case h == survivor:
+						case how == "killed":
+							h.Kill()
+						case how == "stopped":
+							h.Stop()
+						default:
+							c.Net.Partition([]string{survivor.Name, servertest.ClientHost})
+						}
+					}
+					lost := time.Now()
+					var wg sync.WaitGroup
+					for _, delay := range []time.Duration{10 * time.Millisecond, 3 * shortElectionTimeout} {
+						for name, call := range callsOfEachKind(requireLeader(t.Context()), survivor.Conn()) {
+							want := rpctypes.ErrGRPCNoLeader
+							if name == "put" && how == "silent" && delay < shortElectionTimeout {
+								want = rpctypes.ErrGRPCTimeout // it may be in a log, and may be committed later
+							}
+							wg.Go(func() {
+								time.Sleep(delay)
+								if err := call(); !errors.Is(err, want) || time.Since(lost) > 5*shortElectionTimeout {
+									t.Errorf("%s, sent after %v: got %v after %v, want %v", name, delay, err, time.Since(lost), want)
+								}
+							})
+						}
+					}
+					wg.Wait()
+				})
+			})
+		}
+	}
+}
