@@ -28,6 +28,7 @@ type Effects struct {
 	MembershipChanged bool               // see Replica.Membership
 	Removed           *cluster.Tombstone // this member was removed from the cluster
 	LostEntries       *LostEntries       // this member must stop, because its disk has lost data
+	Diverged          *Diverged          // the cluster must stop, because its leader has lost data
 }
 
 // LostEntries says that this member acknowledged entries that are missing from its

@@ -67,6 +67,7 @@ func (r *Replica) startTerm(entries []*raftpb.Entry) {
 	}
 	r.proposals.led, r.proposals.forwarded = r.basic.GetTerm(), map[cluster.NodeID]uint64{}
 	r.notices.awaited = map[cluster.NodeID]uint64{}
+	r.terms.matched = map[cluster.NodeID]bool{}
 	r.changes.inherited = len(r.confs) > 0
 	r.peers.startTerm(r.tick)
 	r.slowWrites = slowWrites{}
@@ -88,7 +89,7 @@ func (r *Replica) LeadsUpToDate() bool { return r.termStart > 0 && r.applied >= 
 func (r *Replica) CampaignAtStart() {
 	voters := r.membership.Voters()
 	first := len(voters) > 0 && voters[0] == r.cfg.Self.ID
-	if first && !r.joint() && (len(voters) == 1 || r.last == r.applied && r.basic.GetTerm() <= 1) {
+	if first && !r.terms.halted && !r.joint() && (len(voters) == 1 || r.last == r.applied && r.basic.GetTerm() <= 1) {
 		_ = r.raft.Campaign() // after an error this member campaigns after the election timeout
 	}
 }
@@ -97,7 +98,7 @@ func (r *Replica) CampaignAtStart() {
 // [Replica.CampaignAtStart] is not enough if there are configuration changes after the newest
 // snapshot, because raft refuses to campaign until they are applied.
 func (r *Replica) CampaignIfSoleVoter() {
-	if r.basic.Lead != raft.None || r.applied < r.basic.GetCommit() || r.joint() {
+	if r.basic.Lead != raft.None || r.applied < r.basic.GetCommit() || r.joint() || r.terms.halted {
 		return
 	}
 	sole := slices.Equal(r.conf.GetVoters(), []uint64{uint64(r.cfg.Self.ID)})

@@ -41,12 +41,14 @@ func (r *Replica) ready(rd raft.Ready) {
 		r.last = rd.Snapshot.GetMetadata().GetIndex()
 	}
 	r.updateLeader(rd)
+	r.recordTerms(rd)
 	for _, s := range rd.ReadStates {
 		r.handleReadState(s)
 	}
 	confirms := r.confirmsConfChange(rd)
 	var votes outbox
 	for _, m := range rd.Messages {
+		r.attachSummary(m)
 		switch {
 		case m.GetTo() == raft.LocalAppendThread:
 			a := r.appendJob(m, rd.MustSync || confirms)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/network/wire"
 )
 
 // Config is the configuration of a replica. Fields without a stated default are
@@ -19,6 +20,8 @@ type Config struct {
 	Admitted       cluster.Member // Self as it was added to the cluster, used before the first snapshot; zero if unknown
 	HeartbeatTicks int
 	ElectionTicks  int
+	Process        uint64           // identifies this run among the runs of all members; 0 if unknown
+	Earlier        wire.LogSummary  // what an earlier run knew about the log; see SummarizeLog
 	FirstSeq       uint64           // first request number of this run; no earlier run has used it or a higher one
 	Policy         cluster.Policy   // for settings that the cluster's policy leaves at their default
 	Tick           cluster.Duration // length of a tick; only the durations of the policy depend on it. Default 100 ms
@@ -51,6 +54,7 @@ type Replica struct {
 	confs      []uint64 // indexes of configuration changes in the log that are not known to be committed, ascending
 	confirming int      // unfinished Appends that confirm a configuration change; nothing is sent before they are done
 
+	terms      terms
 	proposals  proposals
 	notices    commitNotices
 	reads      reads
@@ -114,6 +118,8 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	r.last = log.LastIndex()
 	r.basic = node.BasicStatus()
 	r.startCommit = r.basic.GetCommit()
+	r.terms.own = SummarizeLog(log, cfg.Earlier)
+	r.terms.own.Commit = max(r.terms.own.Commit, r.startCommit)
 	if r.confs, err = uncommittedConfs(log, r.startCommit); err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}
@@ -144,7 +150,7 @@ func (r *Replica) Tick() {
 	if r.basic.Lead != raft.None {
 		r.votes.until = 0 // that election is over
 	}
-	if r.basic.Lead != raft.None || !r.votesPending() {
+	if !r.terms.halted && (r.basic.Lead != raft.None || !r.votesPending()) {
 		r.raft.Tick()
 	}
 	r.retryReads()
@@ -164,6 +170,8 @@ func (r *Replica) Tick() {
 func (r *Replica) Step(m *raftpb.Message) {
 	m = unwrapVote(m)
 	switch {
+	case !r.admitLog(m), r.rejectsMatched(m):
+		return
 	case m.GetType() == raftpb.MsgProp:
 		return // commands are forwarded with HandleForward
 	case m.GetType() == raftpb.MsgReadIndex && !r.leads():

@@ -58,6 +58,7 @@ func (d Divergence) Keep() MemberLog {
 		have, want := x.Log.Through(committed.Commit).Last(), committed.Last()
 		if have.Last == want.Last && have.Term == want.Term && committed.DiffersAt(x.Log) == 0 && compareEnds(x.Log, best.Log) > 0 {
 			best = x
+			best.Log.Commit = max(best.Log.Commit, committed.Commit)
 		}
 	}
 	return best
@@ -65,7 +66,7 @@ func (d Divergence) Keep() MemberLog {
 
 // original returns the log that has committed the most of the lost entries.
 func (d Divergence) original() MemberLog {
-	candidates := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return len(d.Lacking(x)) == 0 })
+	candidates := slices.DeleteFunc(slices.Clone(d), func(x MemberLog) bool { return len(d.lacking(x)) == 0 })
 	if len(candidates) == 0 {
 		candidates = d
 	}
@@ -78,8 +79,8 @@ func (d Divergence) original() MemberLog {
 	return best
 }
 
-// Lacking returns the logs that have other entries in place of those that x has committed.
-func (d Divergence) Lacking(x MemberLog) Divergence {
+// lacking returns the logs that have other entries in place of those that x has committed.
+func (d Divergence) lacking(x MemberLog) Divergence {
 	committed := x.Log.Committed()
 	return slices.DeleteFunc(slices.Clone(d), func(o MemberLog) bool { return committed.DiffersAt(o.Log) == 0 })
 }

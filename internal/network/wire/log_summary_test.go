@@ -68,7 +68,7 @@ func TestKeepChoosesTheLongestOriginalLog(t *testing.T) {
 		for i, log := range logs {
 			d, _ = d.Merge(MemberLog{ID: cluster.NodeID(1 + (i+shift)%len(logs)), Log: log})
 		}
-		if got := d.Keep().Log; !reflect.DeepEqual(got, logs[0]) {
+		if got := d.Keep().Log; got.Last() != logs[0].Last() || got.Commit != original.Commit {
 			t.Errorf("shift %d: keeps %+v", shift, got)
 		}
 		if _, changed := d.Merge(d...); changed {

@@ -1,0 +1,232 @@
+package replica
+
+import (
+	"cmp"
+	"sort"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// Raft assumes that no disk loses what it has synced, so that every leader has all committed
+// entries. A disk that was put back to an older state breaks that assumption, and raft doesn't
+// notice: a follower acknowledges an append below its commit index without comparing terms, and
+// installs any snapshot above that index. This file checks the assumption before raft gets a
+// message, and halts the replica if it is false.
+
+// terms tracks the terms of this member's log.
+type terms struct {
+	own    wire.LogSummary // as of the last Effects; Commit may be behind raft's
+	leader wire.LogSummary // the last summary that a leader has sent
+
+	matched  map[cluster.NodeID]bool // leader: the peers that have accepted an append in this term
+	doubts   int                     // messages of doubtsIn that were dropped without a proof; see distrust
+	doubtsIn uint64                  // a term
+	halted   bool
+}
+
+// Diverged says that this member's log and that of a peer can't both be right. The replica has
+// halted; see [Replica.Halt].
+type Diverged struct {
+	Peer cluster.NodeID
+	Log  wire.LogSummary // what is known about the peer's log
+}
+
+// SummarizeLog returns the summary of a stored log. earlier is a summary from an earlier run, and
+// may be zero. It provides the terms of compacted entries, the leaders, and a commit index.
+func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
+	termOf := func(index uint64) uint64 {
+		term, _ := log.Term(index) // the index is in the log
+		return term
+	}
+	base, last := log.FirstIndex()-1, log.LastIndex()
+	s := earlier.Through(base)
+	if s.Last().Term > termOf(base) {
+		s = wire.LogSummary{} // an earlier release has replaced the log
+	}
+	for first := max(base, 1); first <= last; {
+		term := termOf(first)
+		n := uint64(sort.Search(int(last-first+1), func(i int) bool { return termOf(first+uint64(i)) > term }))
+		s.Extend(wire.TermSpan{First: first, Last: first + n - 1, Term: term, Leader: earlier.LeaderOf(term)})
+		first += n
+	}
+	s.Commit = min(max(base, earlier.Commit, log.HardState().GetCommit()), last)
+	return s
+}
+
+// LogSummary returns the summary of this member's log.
+func (r *Replica) LogSummary() wire.LogSummary { return r.terms.own.Through(r.last) }
+
+// CommittedTerm returns the term of the last committed entry.
+func (r *Replica) CommittedTerm() uint64 {
+	s := &r.terms.own
+	for i := len(s.Spans) - 1; i >= 0; i-- {
+		if s.Spans[i].First <= s.Commit {
+			return s.Spans[i].Term
+		}
+	}
+	return 0
+}
+
+// recordTerms adds the snapshot, the entries and the commit index in rd to the summary.
+func (r *Replica) recordTerms(rd raft.Ready) {
+	t := &r.terms
+	if meta := rd.Snapshot.GetMetadata(); meta.GetIndex() > 0 {
+		if t.leader.Commit >= t.own.Commit {
+			t.own = t.leader // it describes the entries in the snapshot
+		}
+		if t.own = t.own.Committed().Through(meta.GetIndex()); t.own.Last().Term > meta.GetTerm() {
+			t.own = wire.LogSummary{}
+		}
+		r.extendTerms(meta.GetIndex(), meta.GetTerm())
+	}
+	if len(rd.Entries) > 0 && rd.Entries[0].GetIndex() <= t.own.Last().Last {
+		t.own = t.own.Through(rd.Entries[0].GetIndex() - 1)
+	}
+	for _, e := range rd.Entries {
+		r.extendTerms(e.GetIndex(), e.GetTerm())
+	}
+	t.own.Commit = max(t.own.Commit, r.basic.GetCommit())
+}
+
+func (r *Replica) extendTerms(index, term uint64) {
+	t, span := &r.terms, wire.TermSpan{First: index, Last: index, Term: term}
+	switch {
+	case term == t.own.Last().Term:
+	case term == r.proposals.led:
+		span.Leader = r.cfg.Process
+	default:
+		span.Leader = t.leader.LeaderOf(term)
+	}
+	t.own.Extend(span)
+}
+
+// attachSummary adds this leader's summary to a snapshot, and to appends until the receiver has
+// accepted one. Raft doesn't use the context of these messages, so earlier releases ignore it.
+func (r *Replica) attachSummary(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgSnap || m.GetType() == raftpb.MsgApp && !r.terms.matched[cluster.NodeID(m.GetTo())] {
+		m.Context = r.terms.own.Encode()
+	}
+}
+
+// admitLog reports whether raft may handle m. It returns false if m shows that the leader lacks
+// committed entries, and after [Replica.Halt].
+func (r *Replica) admitLog(m *raftpb.Message) bool {
+	switch typ := m.GetType(); {
+	case r.terms.halted:
+		return false
+	case m.GetTerm() < r.basic.GetTerm():
+		return true // raft ignores the content
+	case typ == raftpb.MsgApp, typ == raftpb.MsgSnap, typ == raftpb.MsgReadIndexResp:
+		return r.admitLeader(m)
+	case typ == raftpb.MsgAppResp && !m.GetReject() && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm():
+		return r.admitAck(m)
+	}
+	return true
+}
+
+// admitLeader checks that the leader that has sent m has the entries that this member knows to
+// be committed.
+func (r *Replica) admitLeader(m *raftpb.Message) bool {
+	t, last := &r.terms, r.terms.own.Last()
+	switch {
+	case len(m.GetContext()) > 0:
+	case m.GetType() == raftpb.MsgApp && m.GetLogTerm() == last.Term && m.GetIndex() >= max(last.First, t.own.Commit),
+		m.GetType() == raftpb.MsgReadIndexResp && m.GetTerm() == last.Term && m.GetIndex() >= last.First:
+		return true // the usual case, which needs no allocation
+	}
+	theirs, complete := leaderLog(m)
+	if proven := t.own.Contradicts(theirs); proven || t.own.Committed().DiffersAt(theirs) > 0 {
+		r.distrust(m, theirs, proven)
+		return false
+	}
+	if complete {
+		t.leader = theirs
+		for i, x := range t.own.Spans {
+			t.own.Spans[i].Leader = cmp.Or(x.Leader, theirs.LeaderOf(x.Term))
+		}
+	}
+	return true
+}
+
+// leaderLog returns what m shows of its sender's log. complete is false if m has no summary, so
+// that only the entries which m mentions are known.
+func leaderLog(m *raftpb.Message) (s wire.LogSummary, complete bool) {
+	if attached, err := wire.DecodeLogSummary(m.GetContext()); err == nil {
+		return attached, true
+	}
+	add := func(index, term uint64) {
+		if index > s.Last().Last && term >= max(1, s.Last().Term) {
+			s.Extend(wire.TermSpan{First: index, Last: index, Term: term})
+		}
+	}
+	switch meta := m.GetSnapshot().GetMetadata(); m.GetType() {
+	case raftpb.MsgSnap:
+		s.Commit = meta.GetIndex()
+		add(meta.GetIndex(), meta.GetTerm())
+	case raftpb.MsgReadIndexResp: // a leader responds only after it has committed an entry of its term
+		s.Commit = m.GetIndex()
+		add(m.GetIndex(), m.GetTerm())
+	default:
+		s.Commit = m.GetCommit()
+		add(m.GetIndex(), m.GetLogTerm())
+		for _, e := range m.GetEntries() {
+			add(e.GetIndex(), e.GetTerm())
+		}
+	}
+	return s, false
+}
+
+// admitAck checks that a follower acknowledges no more than this leader has. A follower of an
+// earlier release doesn't check its leader, and responds with its commit index.
+func (r *Replica) admitAck(m *raftpb.Message) bool {
+	index := m.GetIndex()
+	if index <= r.last {
+		r.terms.matched[cluster.NodeID(m.GetFrom())] = true
+		return true
+	}
+	// The term of that entry is unknown. An earlier one than this leader's makes it the original.
+	span := wire.TermSpan{First: index, Last: index, Term: m.GetTerm() - 1}
+	r.distrust(m, wire.LogSummary{Commit: index, Spans: []wire.TermSpan{span}}, r.leads())
+	return false
+}
+
+// doubtTimeouts is the number of election timeouts for which a leader may lack committed entries
+// before that counts as a proof.
+const doubtTimeouts = 4
+
+// distrust handles a message which shows that the leader of its term lacks committed entries.
+//
+// That is proven to be a loss if the leader has committed other entries. Otherwise the leader may
+// only be deposed: a follower can get a commit index from a snapshot, and crash before it has
+// stored the term of the snapshot's sender. A leader repeats an unanswered append once per
+// heartbeat, and a deposed one steps down within two election timeouts.
+func (r *Replica) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
+	t := &r.terms
+	if t.doubtsIn != m.GetTerm() {
+		t.doubts, t.doubtsIn = 0, m.GetTerm()
+	}
+	if t.doubts++; proven || t.doubts > doubtTimeouts*r.cfg.ElectionTicks {
+		r.out.Diverged = &Diverged{Peer: cluster.NodeID(m.GetFrom()), Log: peerLog}
+		r.Halt()
+	}
+}
+
+// Halt makes this member leave Raft for good: it no longer leads, votes or accepts entries, so
+// its log stays as it is. Requests fail as they do without a leader.
+func (r *Replica) Halt() {
+	if r.terms.halted {
+		return
+	}
+	r.terms.halted, r.failover, r.heldSnapshot = true, failover{}, nil
+	now := r.raft.BasicStatus()
+	if now.RaftState == raft.StateFollower {
+		_ = r.raft.ForgetLeader() // never fails on a follower
+		return
+	}
+	// Raft has no method to step down, but does so for any message of a later term.
+	_ = r.raft.Step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(now.ID), To: new(now.ID), Term: new(now.GetTerm() + 1)})
+}

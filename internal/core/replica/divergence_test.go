@@ -1,0 +1,157 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// forgetfulLeader returns a cluster in which only the witness has ten committed entries, and
+// is cut off from a leader that has lost them.
+func forgetfulLeader(t *testing.T) (w *world, leader, behind, witness *node) {
+	w = newWorld(t, 1, 3, 3)
+	leader, behind, witness = w.elect(1), w.nodes[2], w.nodes[3]
+	w.ticks(2)
+	behind.crash()
+	old := *leader.log
+	old.entries = slices.Clone(old.entries)
+	proposeMany(w, leader, 10)
+	w.isolate(3)
+	leader.crash()
+	*leader.log = old
+	w.truth = newTruth()
+	leader.start()
+	behind.start()
+	return w, w.elect(1), behind, witness
+}
+
+func proposeMany(w *world, n *node, count int) {
+	for i := range count {
+		n.proposeBytes([]byte{byte(i)})
+		w.settle()
+	}
+	w.ticks(1)
+}
+
+// withoutSummaries makes leaders behave as those of earlier releases.
+func withoutSummaries(_, _ cluster.NodeID, m *raftpb.Message) bool {
+	if m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgSnap {
+		m.Context = nil
+	}
+	return false
+}
+
+func TestFollowerHaltsIfItsLeaderLacksCommittedEntries(t *testing.T) {
+	for name, c := range map[string]struct {
+		written                          int
+		compacted, snapshot, earlyLeader bool
+	}{
+		"shorter log":                 {},
+		"longer log":                  {written: 20},
+		"snapshot":                    {written: 20, compacted: true, snapshot: true},
+		"earlier release":             {written: 20, earlyLeader: true},
+		"earlier release, compacted":  {written: 20, compacted: true, earlyLeader: true},
+		"earlier release, a snapshot": {written: 2, snapshot: true, earlyLeader: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, leader, _, witness := forgetfulLeader(t)
+			proposeMany(w, leader, c.written)
+			if c.compacted {
+				witness.shoot(true)
+			}
+			if c.snapshot {
+				leader.shoot(true)
+			}
+			last := witness.rep.LogSummary().Last()
+			if w.heal(); c.earlyLeader {
+				w.lose = withoutSummaries
+			}
+			w.ticks(3)
+			if !witness.rep.terms.halted || witness.rep.LogSummary().Last() != last {
+				t.Fatalf("the witness has not halted with its log:\n%s", w)
+			}
+			if match := leader.rep.progress()[witness.self.ID].Match; match != 0 {
+				t.Errorf("the leader counts the witness at index %d", match)
+			}
+		})
+	}
+}
+
+func TestReadIndexOfAForgetfulLeaderIsRefused(t *testing.T) {
+	w, _, _, witness := forgetfulLeader(t)
+	w.heal()
+	w.lose = func(_, _ cluster.NodeID, m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp }
+	token := witness.read()
+	w.ticks(5)
+	if _, done := witness.seen.reads[token]; done || !witness.rep.terms.halted {
+		t.Fatalf("the read is done: %v\n%s", done, w)
+	}
+}
+
+// A follower of an earlier release acknowledges its commit index.
+func TestLeaderHaltsAtAnAcknowledgementBeyondItsLog(t *testing.T) {
+	_, leader, _, witness := forgetfulLeader(t)
+	r := leader.rep
+	r.Step(&raftpb.Message{
+		Type: raftpb.MsgAppResp.Enum(), From: new(uint64(witness.self.ID)), To: new(uint64(leader.self.ID)),
+		Term: new(r.basic.GetTerm()), Index: new(witness.rep.basic.GetCommit()),
+	})
+	d := r.Effects().Diverged
+	if lead, _ := r.Leader(); d == nil || lead != 0 || !d.Log.Supersedes(r.LogSummary()) {
+		t.Fatalf("the leader is %s, and the evidence is %+v", lead, d)
+	}
+}
+
+// A leader that has committed nothing may only be deposed, so one message is no proof.
+func TestLeaderWithoutACommitIsDistrustedAfterAWhile(t *testing.T) {
+	_, leader, _, witness := forgetfulLeader(t)
+	r, log := witness.rep, leader.rep.LogSummary()
+	log.Commit = leader.rep.termStart - 1
+	for i := 0; !r.terms.halted; i++ {
+		r.Step(&raftpb.Message{
+			Type: raftpb.MsgApp.Enum(), From: new(uint64(leader.self.ID)), To: new(uint64(witness.self.ID)),
+			Term: new(log.Last().Term), Index: new(log.Commit), LogTerm: new(log.Committed().Last().Term), Context: log.Encode(),
+		})
+		if want := i >= doubtTimeouts*r.cfg.ElectionTicks; r.terms.halted != want || r.raft.HasReady() && !want {
+			t.Fatalf("after %d appends: halted %v, raft has work: %v", i+1, r.terms.halted, r.raft.HasReady())
+		}
+	}
+}
+
+func TestRejectedCommandIsForwardedAgainAfterAPause(t *testing.T) {
+	w := newWorld(t, 1, 3, 3)
+	leader, follower := w.elect(1), w.nodes[2]
+	leader.rep.Halt() // it steps down, and the follower doesn't know
+	leader.drain()
+	forwards := 0
+	w.onSend = func(_ cluster.NodeID, b *wire.Batch) { forwards += len(b.Forwards) }
+	for range 5 { // as a caller does after each rejection
+		follower.proposeBytes([]byte("x"))
+		w.settle()
+	}
+	if forwards != 1 {
+		t.Fatalf("%d forwards without a pause", forwards)
+	}
+	if w.ticks(1); forwards != 2 {
+		t.Fatalf("%d forwards after a tick, want 2", forwards)
+	}
+}
+
+// World.settle fails if the two exchange messages for ever.
+func TestFollowerThatLostEntriesIsProbedWithPauses(t *testing.T) {
+	w := newWorld(t, 1, 3, 3)
+	leader, follower := w.elect(1), w.nodes[2]
+	old := *follower.log
+	proposeMany(w, leader, 3)
+	follower.crash()
+	*follower.log = old
+	w.truth = newTruth()
+	follower.start()
+	leader.rep.Unreachable(follower.self.ID)
+	leader.proposeBytes([]byte("x"))
+	w.settle()
+}

@@ -1,0 +1,55 @@
+package replica
+
+import (
+	"go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// Follower says which entries a leader still has to send to a member.
+type Follower struct {
+	ID    cluster.NodeID
+	After uint64 // the member needs the entries above this index, once it has the snapshot that is being sent
+
+	Receiving   bool // a snapshot is being sent to it
+	Replicating bool // it has accepted entries since it last needed a snapshot or was unreachable
+	Advancing   bool // it responds, and has stored entries lately
+	SilentTicks uint64
+}
+
+// Followers returns the other members. It returns nil unless this member leads.
+func (r *Replica) Followers() (out []Follower) {
+	if r.termStart == 0 {
+		return nil
+	}
+	progress := r.progress()
+	for _, m := range r.membership.Members {
+		pr, ok := progress[m.ID]
+		if !ok || m.ID == r.cfg.Self.ID {
+			continue
+		}
+		silence, _ := r.peers.silence(m.ID, r.tick)
+		f := Follower{
+			ID:          m.ID,
+			After:       pr.Next - 1,
+			Receiving:   pr.State == tracker.StateSnapshot,
+			Replicating: pr.State == tracker.StateReplicate,
+			Advancing:   r.peers.known[m.ID].active(r.tick, r.cfg.ElectionTicks) && r.stuckTicks(m.ID, pr.Match) == 0,
+			SilentTicks: uint64(silence),
+		}
+		if f.Replicating {
+			f.After = pr.Match // the entries in flight may be lost
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// rejectsMatched reports whether m rejects an append after an entry that its sender has
+// acknowledged. Such a response is outdated, or the sender has lost entries, which it learns from
+// the next heartbeat. Raft can't go back further, and would repeat the append without a pause.
+func (r *Replica) rejectsMatched(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgAppResp && m.GetReject() && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm() &&
+		m.GetIndex() <= r.progress()[cluster.NodeID(m.GetFrom())].Match
+}
