@@ -62,10 +62,8 @@ func (r *Replica) noteVoteMessage(m *raftpb.Message) {
 	}
 }
 
-// noteVoteSent records that this member grants its vote, if the message m from raft does so. It then marks
-// m if the vote is doubtful.
+// noteVoteSent records that this member grants its vote, if the message m from raft does so.
 func (r *Replica) noteVoteSent(m *raftpb.Message) {
-	defer r.markVote(m)
 	if typ := m.GetType(); m.GetReject() || typ != raftpb.MsgVoteResp && typ != raftpb.MsgPreVoteResp {
 		return
 	}

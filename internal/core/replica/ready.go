@@ -65,6 +65,7 @@ func (r *Replica) ready(rd raft.Ready) {
 			r.out.Snapshots = append(r.out.Snapshots, m)
 		default:
 			r.noteVoteSent(m)
+			r.markVote(m)
 			r.sends.raft(m)
 		}
 	}
@@ -131,6 +132,7 @@ func (r *Replica) appendJob(m *raftpb.Message, mustSync bool) Append {
 	var out outbox
 	for _, resp := range m.GetResponses() {
 		r.noteVoteSent(resp)
+		r.markVote(resp)
 		a.vote = a.vote || resp.GetType() == raftpb.MsgVoteResp
 		if resp.GetTo() == uint64(r.cfg.Self.ID) {
 			a.self = append(a.self, resp)
