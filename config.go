@@ -121,7 +121,8 @@ type Config struct {
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older
 	// log is deleted. Default 64 MiB. If the last snapshot was larger than that and than 1 MiB,
 	// its size applies instead, unless the state machine is [statemachine.Sized]. The members
-	// take their snapshots at different times.
+	// take their snapshots at different times. For a member that is catching up, a leader keeps
+	// more of its log: up to four times this size, or twice the size of its snapshot.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.

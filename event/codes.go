@@ -51,6 +51,7 @@ const (
 	CodeJoinRefused      = "join_refused"
 	CodeNotApproved      = "not_approved"
 	CodeJoinOpen         = "join_open"
+	CodeLogNotKept       = "log_not_kept"
 	CodeJoinsWait        = "joins_wait"
 	CodeWaitingForLeader = "waiting_for_leader"
 
@@ -131,6 +132,7 @@ const (
 	CodeConflictRestoredNode    = "conflict_restored_node"
 	CodeRestoreBlocked          = "restore_blocked"
 	CodeConflictReformedTwice   = "conflict_reformed_twice"
+	CodeConflictLogsDiffer      = "conflict_logs_differ"
 	CodeDataDiffers             = "data_differs"
 
 	// Alarms.

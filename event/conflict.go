@@ -24,6 +24,23 @@ func (e TwoClusters) Text() string {
 	return fmt.Sprintf("two clusters are named %q: %s at %s is in %s, but this node is in %s", e.Name, e.Peer, e.Addr, e.Other, e.Cluster)
 }
 
+// LogsDiffer reports that members have different committed entries, as after a disk was put back
+// to an older state. This member takes no part in the cluster until an operator re-forms it.
+type LogsDiffer struct {
+	// Keep is the name of the member whose data to keep. A member with more may be found later,
+	// so the reason [CodeConflictLogsDiffer] has the last word.
+	Keep string `json:"keep"`
+}
+
+// Kind implements [Event].
+func (LogsDiffer) Kind() string { return "conflict_logs_differ" }
+
+// Text implements [Event].
+func (e LogsDiffer) Text() string {
+	return fmt.Sprintf("the cluster stops, because members have lost acknowledged writes: keep the data directory of %s, "+
+		"and run `muster why`", e.Keep)
+}
+
 // ReformedTwice reports that this member met a member of a cluster that was re-formed from the
 // same cluster as its own, but around another member.
 type ReformedTwice struct {

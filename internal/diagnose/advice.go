@@ -104,8 +104,13 @@ func AfterElection(reasons []event.Reason) {
 // Only an operator can end such a conflict.
 func IsConflict(r Reason) bool {
 	return slices.Contains([]string{event.CodeConflictAcceptedGenesis, event.CodeConflictTwoClusters, event.CodeConflictFoundedAgain,
-		event.CodeConflictSnapshotsDiffer, event.CodeConflictRestoredNode, event.CodeConflictReformedTwice}, r.Code)
+		event.CodeConflictSnapshotsDiffer, event.CodeConflictRestoredNode, event.CodeConflictReformedTwice,
+		event.CodeConflictLogsDiffer}, r.Code)
 }
+
+// Halted reports whether the reasons say that the members' logs differ. No other reason must be
+// shown then, because its advice may discard the last copy of the lost writes.
+func Halted(reasons []Reason) bool { return has(reasons, event.CodeConflictLogsDiffer) }
 
 // has reports whether one of the reasons has the given code.
 func has(reasons []Reason, code string) bool {

@@ -47,6 +47,9 @@ func Why(s *State) []event.Reason {
 	if s.Status.Stage != string(wire.InCluster) {
 		return slices.Concat(s.Core, whySources(s), whyStalled(s), whyDisk(s))
 	}
+	if Halted(s.Core) {
+		return slices.DeleteFunc(slices.Clone(s.Core), func(r Reason) bool { return !IsConflict(r) })
+	}
 	var noLeader, sources []event.Reason
 	if s.Status.Leader == 0 {
 		noLeader, sources = whyNoLeader(s), whySources(s)

@@ -12,6 +12,9 @@ import (
 // the problems that no member can see alone: broken connections, members that don't hear
 // the leader, and split votes.
 func Survey(s *State, reports []event.Witness) []event.Reason {
+	if Halted(s.Core) {
+		return nil
+	}
 	seen := map[cluster.NodeID]*cluster.Reach{s.Reach.Self: &s.Reach}
 	hasLeader := s.Reach.Leader != 0
 	for _, w := range reports {

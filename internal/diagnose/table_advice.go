@@ -42,12 +42,14 @@ func Fix(code wire.RefusalCode, name string) Advice {
 var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",
+	wire.RefusedDiverged:      "keep all data directories, and run `muster why` at {name}",
 	wire.RefusedFeature:       "start {name} with the release that the other members run",
 	wire.RefusedToken:         "start all nodes of the cluster with the same token (--join-token-file)",
 	wire.RefusedOldGeneration: oldGeneration,
 	wire.RefusedNewGeneration: oldGeneration,
 	wire.RefusedRolledBack: "if all members were put back from copies, or the others have no quorum, keep all data directories " +
-		"and re-form the cluster as `muster help recover` describes. If the others have a leader, start {name} with " +
+		"and re-form the cluster as `muster help recover` describes. If the others have a leader, keep the directory of " +
+		"{name} if clients have written to it since it was put back, and start {name} with " +
 		emptyAndJoin + ": it replaces the old member. If the original {name} still runs, just stop the copy",
 	wire.RefusedRemoved: "stop {name} if it still runs; to come back, it needs " + emptyAndJoin,
 	wire.RefusedProtocol: "run releases on both that have a protocol version in common; to upgrade from an old release, " +

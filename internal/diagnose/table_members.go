@@ -44,6 +44,14 @@ var (
 		"wait while it gets closer; otherwise give it a faster disk or network, or write less")
 	ReceivingSnapshot = reason[func(member string) Reason](event.CodeReceivingSnapshot,
 		"{member} is receiving a snapshot", transferSlow)
+	LogNotKept = reason[func(member, limit, leader string) Reason](event.CodeLogNotKept,
+		"{member} does not catch up: it needs another snapshot, because it fell behind by more than the {limit} of log "+
+			"that {leader} keeps for it",
+		"raise --snapshot-send-rate if it is set, give {member} a faster network or disk, or write less; or restart the members "+
+			"with a higher --snapshot-log-bytes, of which a leader keeps four times as much")
+	LogNotKeptNoRoom = reason[func(member, leader, free string) Reason](event.CodeLogNotKept,
+		"{member} does not catch up: it needs another snapshot, because {leader} has only {free} free and can't keep its log for it",
+		"free some space on the disk of {leader}, or write less")
 	WouldLoseQuorum = reason[func(member string, active, voters int, startTheMissingVoters Advice) Reason](event.CodeWouldLoseQuorum,
 		"{member} is not promoted: only {active} of {voters:voter} respond, and if it failed as a voter, the "+
 			"cluster would have no quorum",

@@ -36,10 +36,18 @@ var (
 	ConflictReformedTwiceWaits = reason[func(node string) Reason](event.CodeConflictReformedTwice,
 		"the cluster was re-formed around two different members: {node} is in the other of the two clusters, so this node does not serve",
 		"keep one of the two nodes, and start the other with "+emptyAndJoin+"; if {node} is gone for good, restart this node")
+	ConflictLogsDiffer = reason[func(keep string, first, last uint64, others []string, theirLast uint64, clusterName string) Reason](
+		event.CodeConflictLogsDiffer,
+		"the cluster has stopped, because acknowledged writes were lost, as when a disk is put back to an older state: "+
+			"{keep} has the committed log entries {first} to {last}, which are missing on {others}, "+
+			"where the log is now committed up to index {their last}",
+		"keep the data directory of {keep}. Start any member that is down, because it may have more. Then stop all members, "+
+			"run `muster recover force-new --data-dir DIR --cluster {cluster name}` on {keep}, and start it. Move the data "+
+			"directories of the others aside, because they hold what was written since, and start each with "+emptyAndJoin)
 	DataDiffers = reason[func(member string) Reason](event.CodeDataDiffers,
 		"the data of {member} differs from that of the other members, so its clients may read wrong values",
 		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop "+
-			"{member}, and start it under the same name with "+emptyAndJoin)
+			"{member}, keep a copy of its data directory, and start it under the same name with "+emptyAndJoin)
 	DataDiffersUnknown = reason[func(members []string, clusterName string) Reason](event.CodeDataDiffers,
 		"the data of {members} is not the same, and no majority shows which is right",
 		"start the members that are down. If all run, compare their keys, stop them, choose the one whose data you keep, "+forceNew)

@@ -16,6 +16,7 @@ func (v *View) Hello() wire.Hello {
 		ClusterID: v.Status.ClusterID, Generation: v.Status.Generation, ReformedBy: v.reformedBy,
 		Self: v.cfg.Self, Epoch: v.cfg.Epoch, Boots: v.cfg.Boots, Stage: v.Stage, Version: v.cfg.Version, Backup: v.backup,
 		Features: v.cfg.Features, ApprovalByDefault: v.approvalByDefault, HasLeader: v.Status.Leader != 0,
+		Log: v.log, Diverged: v.diverged,
 	}
 	if len(v.required) > 0 {
 		h.Protocol = max(h.Protocol, wire.FeaturesProtocol)
@@ -92,6 +93,14 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	if code, why = v.checkGeneration(peer); code != "" {
 		return code, why, 0
 	}
+	// This comes before the tombstone too: the member with the lost writes may have been replaced
+	// while it was away.
+	if v.divergedFrom(peer) {
+		if inbound && !control {
+			return wire.RefusedDiverged, v.divergedText(), 0
+		}
+		return "", "", 0 // the Hellos carry the evidence
+	}
 	if t, ok := v.Membership.Tombstone(id); ok && !v.leaving(id) {
 		return wire.RefusedRemoved, fmt.Sprintf("%s (%s) was removed from this cluster at index %d", t.Name, id, t.Index), t.Index
 	}
@@ -149,6 +158,9 @@ func (v *View) IsNews(peer wire.Hello, refusal *wire.Refusal) bool {
 	if refusal != nil && refusal.Code == wire.RefusedNewGeneration {
 		return true
 	}
+	if (refusal == nil || refusal.Code == wire.RefusedDiverged) && v.evidenceIn(peer) != nil {
+		return true
+	}
 	if refusal != nil && (refusal.Code == wire.RefusedNotMe || refusal.Code == wire.RefusedClusterID) {
 		return v.expectedBy(peer)
 	}
@@ -177,6 +189,9 @@ func (m *Member) PeerConnected(peer wire.Hello) {
 		return
 	default:
 		return
+	}
+	if logs := m.view.evidenceIn(peer); logs != nil {
+		m.halt(logs...)
 	}
 	if m.view.newJoinDefault(peer) {
 		m.saveApprovalByDefault()

@@ -39,7 +39,7 @@ func (m *Member) ReplaceDocuments(done func()) {
 	if m.failed || !m.save(m.state) || m.runs.saving {
 		return
 	}
-	if err := m.disk.State.SavePeers(peersDoc{m.runs.saved}); err != nil {
+	if err := m.disk.State.SavePeers(peersDoc{Met: m.runs.saved, Log: m.runs.log}); err != nil {
 		m.fail(err)
 	}
 }

@@ -67,6 +67,9 @@ func (m *Member) Refused(r *wire.Refusal) {
 	}
 	says := fmt.Sprintf("%s at %s says: %s", r.From.Name, r.From.PeerAddr, r.Reason)
 	switch {
+	case r.Code == wire.RefusedDiverged && m.InCluster():
+		m.exchangeHellos(r.From.NodeID, r.From.PeerAddr)
+	case r.Code == wire.RefusedRemoved && m.isKept(): // the members that have lost data have removed it
 	case r.Code == wire.RefusedRemoved:
 		m.state.ClusterID = r.Member
 		m.Left(r.Index)

@@ -19,6 +19,8 @@ func (m *Member) Control(peer wire.Hello, req wire.Request, reply func(wire.Resp
 		reply(wire.Response{Nack: &wire.Nack{Code: event.CodeStopped, Reason: "the node is stopping"}})
 	case code != "" && req.Probe == nil:
 		reply(wire.Response{Nack: &wire.Nack{Code: string(code), Reason: why}})
+	case req.Probe == nil && (m.view.halted() || m.view.divergedFrom(peer)):
+		reply(wire.Response{Nack: &wire.Nack{Code: string(wire.RefusedDiverged), Reason: m.view.divergedText()}})
 	case req.Require != nil:
 		reply(m.handleRequire(peer, *req.Require))
 	case req.Join != nil:

@@ -46,6 +46,9 @@ type Config struct {
 	SnapshotLogBytes int64 // size of the entries that are logged between two snapshots
 	MaxPendingBytes  int64
 
+	// Surroundings is called outside the event loop while the log is kept for another member. It may be nil.
+	Surroundings func() Surroundings
+
 	Disk   Disk
 	Logger replica.Logger
 }
@@ -65,7 +68,8 @@ type Member struct {
 	changeReplies    map[uint64]func(wire.ChangeReply)
 	formationReplies map[uint64]func(wire.Response)
 
-	reformProbes []*reformProbe // see checkReform
+	reformProbes []*reformProbe          // see checkReform
+	exchanging   map[cluster.NodeID]bool // see exchangeHellos
 
 	ticks      uint64
 	stepping   bool                      // the timer for the next step of a failover runs
@@ -77,6 +81,7 @@ type Member struct {
 	probeAgain string   // address that probeUnknown probes next, or "" for the next in turn
 	nextPeer   int      // counts the members that were asked without a leader
 	snapshots  snapshots
+	retention  retention
 	approvals  approvals
 	writing    int               // unfinished jobs of the Writer
 	commit     *raftpb.HardState // not written yet, because only its commit index is new
@@ -92,6 +97,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 		cfg: cfg, disk: cfg.Disk, runtime: runtime,
 		changeReplies: map[uint64]func(wire.ChangeReply){}, formationReplies: map[uint64]func(wire.Response){},
 		peerAddrs: map[cluster.NodeID]string{}, runs: peerRuns{asking: map[cluster.NodeID]bool{}},
+		exchanging: map[cluster.NodeID]bool{}, retention: retention{lagging: map[cluster.NodeID]*laggingMember{}},
 	}
 	if err := m.load(); err != nil {
 		return nil, err
@@ -157,6 +163,9 @@ func (m *Member) Tick() {
 		}
 		m.probeUnknown()
 		m.probeOtherClusters()
+		if m.view.halted() && m.ticks%uint64(m.cfg.ElectionTicks) == 0 {
+			m.spreadEvidence()
+		}
 	case m.formation != nil:
 		m.formation.Tick()
 	}
@@ -311,6 +320,7 @@ func (m *Member) carryOut(eff replica.Effects) (more bool) {
 	if eff.TakeSnapshot {
 		m.takeSnapshot()
 	}
+	m.checkLogs(eff.Diverged)
 	if eff.Removed != nil {
 		m.Left(eff.Removed.Index)
 	}

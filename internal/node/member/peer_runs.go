@@ -20,6 +20,9 @@ type peerRuns struct {
 	saving bool
 	asking map[cluster.NodeID]bool // checkOldAddress is in progress for these members
 
+	log       wire.LogSummary // of the committed entries of this member, when their last term began
+	savedTerm uint64          // the last term in the summary on disk
+
 	others []otherMember // members of other clusters with the same name, oldest first
 }
 
@@ -86,11 +89,13 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 }
 
 // RolledBack returns a refusal if an already connected peer has turned out to use an
-// outdated or copied disk, and nil otherwise. After a refusal, the caller must close
-// the connection.
+// outdated or copied disk, or this member has halted, and nil otherwise. After a refusal,
+// the caller must close the connection.
 func (v *View) RolledBack(peer wire.Hello) *wire.Refusal {
 	code, why := v.checkRun(peer)
-	if code != wire.RefusedRolledBack {
+	if code != wire.RefusedRolledBack && v.halted() {
+		code, why = wire.RefusedDiverged, v.divergedText()
+	} else if code != wire.RefusedRolledBack {
 		return nil
 	}
 	return &wire.Refusal{Code: code, Reason: why, From: v.cfg.Self, Member: v.Status.ClusterID}
@@ -114,20 +119,21 @@ func (m *Member) recordRun(peer wire.Hello) {
 	m.saveRuns()
 }
 
+// saveRuns saves the peers document if a member has restarted, or an entry of a new term was committed.
 func (m *Member) saveRuns() {
-	runs := m.runs.known.runs()
-	if m.runs.saving || maps.Equal(runs, m.runs.saved) {
+	runs, log := m.runs.known.runs(), m.runs.log
+	if m.runs.saving || maps.Equal(runs, m.runs.saved) && log.Last().Term == m.runs.savedTerm {
 		return
 	}
 	m.runs.saving = true
 	var err error
-	m.runtime.Later(func() { err = m.disk.State.SavePeers(peersDoc{runs}) }, func() {
+	m.runtime.Later(func() { err = m.disk.State.SavePeers(peersDoc{Met: runs, Log: log}) }, func() {
 		m.runs.saving = false
 		if err != nil {
 			m.fail(err)
 			return
 		}
-		m.runs.saved = runs
+		m.runs.saved, m.runs.savedTerm = runs, log.Last().Term
 		m.saveRuns()
 	})
 }
@@ -137,7 +143,7 @@ func (m *Member) saveRuns() {
 func (m *Member) adoptRuns(runs map[cluster.NodeID]wire.Run) bool {
 	runs = maps.Clone(runs)
 	delete(runs, m.cfg.Self.NodeID)
-	if err := m.disk.State.SavePeers(peersDoc{runs}); err != nil {
+	if err := m.disk.State.SavePeers(peersDoc{Met: runs}); err != nil {
 		m.fail(err)
 		return false
 	}

@@ -45,7 +45,7 @@ func (m *Member) SnapshotRefused(peer wire.Hello, message []byte) {
 		return
 	}
 	newest, release := m.disk.Snapshots.AcquireNewest()
-	if newest == nil || newest.Index < index {
+	if newest == nil || newest.Index < index || newest.Term > x.GetTerm() { // in the last case, the sender is deposed
 		release()
 		return
 	}

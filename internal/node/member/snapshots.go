@@ -61,6 +61,7 @@ func (m *Member) maintainSnapshots() {
 		s.received.set(nil, nil)
 		m.prune()
 	}
+	m.checkRetention()
 	switch {
 	case s.current.img == nil:
 	case m.overdueBytes() >= 0:
@@ -219,13 +220,12 @@ func (m *Member) useSnapshot(taken heldSnapshot, meta *raftpb.Snapshot, logged i
 	s.current.set(taken.img, taken.release)
 	m.prune()
 	if r := &s.rewrite; r.covers(taken.img.Index) && r.log {
-		previous = taken.img.Index // the damaged entries can't be kept for followers
+		m.runtime.Append(AppendJob{Compact: taken.img.Index}) // the damaged entries can't be kept for followers
+		return
 	} else if r.covers(taken.img.Index) {
 		r.finish()
 	}
-	if previous >= m.disk.Log.FirstIndex() {
-		m.runtime.Append(AppendJob{Compact: previous})
-	}
+	m.compactLog(previous)
 }
 
 func (m *Member) prune() {
@@ -245,6 +245,7 @@ func (m *Member) sendSnapshot(x *raftpb.Message) {
 		m.rep.SnapshotSent(to, false)
 		return
 	}
+	m.retention.track(to, m.ticks)
 	release := m.disk.Snapshots.Acquire(img)
 	m.runtime.Stream(to, img, x, func(err error) {
 		release()

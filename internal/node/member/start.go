@@ -161,11 +161,15 @@ func (m *Member) startReplica() error {
 	if m.state.Hint != nil {
 		admitted, _ = m.state.Hint.Member(m.cfg.Self.NodeID)
 	}
+	earlier := m.runs.log
+	earlier.Commit = max(earlier.Commit, m.disk.Opened) // the stored commit index may be behind
 	rep, err := replica.New(replica.Config{
 		Self:            m.cfg.Self.Member(cluster.Learner),
 		Admitted:        admitted,
 		HeartbeatTicks:  1,
 		ElectionTicks:   m.cfg.ElectionTicks,
+		Process:         m.cfg.processID(),
+		Earlier:         earlier,
 		FirstSeq:        m.cfg.Epoch<<bootBits | 1,
 		Policy:          m.cfg.Policy,
 		Tick:            cluster.Duration(m.cfg.Heartbeat),
@@ -178,6 +182,9 @@ func (m *Member) startReplica() error {
 	}
 	rep.SetDoubt(replica.Doubt(m.disk.Log.Doubt()))
 	m.rep = rep
+	if len(m.state.Diverged) > 0 {
+		rep.Halt()
+	}
 	m.snapshots.current.set(img, release)
 	applied, committed := rep.Indexes()
 	m.snapshots.loggedBytes = m.disk.Log.BytesAfter(applied)

@@ -70,6 +70,9 @@ type State struct {
 	Outdated string `json:"outdated,omitempty"`
 	// Newer is the generation number of the re-formed cluster, if Outdated is set.
 	Newer uint64 `json:"newer,omitempty"`
+	// Diverged is set once the members are known to have different committed entries. The member
+	// then takes no part in Raft until the cluster is re-formed. Earlier releases ignore it.
+	Diverged wire.Divergence `json:"diverged,omitempty"`
 	// Features lists the features that the cluster requires, or is about to require.
 	Features cluster.Features `json:"features,omitempty"`
 	// ApprovalByDefault is set if new nodes need approval while the data is confidential. It
@@ -90,6 +93,7 @@ func (m *Member) load() error {
 		return err
 	}
 	m.runs.saved, m.runs.known = doc.Met, newRuns(doc.Met)
+	m.runs.log, m.runs.savedTerm = doc.Log, doc.Log.Last().Term
 	if err := m.loadRestored(); err != nil {
 		return err
 	}
@@ -143,7 +147,8 @@ func (m *Member) generation(all *cluster.Membership) (uint64, cluster.NodeID) {
 }
 
 // peersDoc is the document that SavePeers saves: the last known process start of each
-// member.
+// member, and the terms of the committed entries, which the log forgets when it is compacted.
 type peersDoc struct {
 	Met map[cluster.NodeID]wire.Run `json:"met"`
+	Log wire.LogSummary             `json:"log,omitzero"` // earlier releases ignore it
 }

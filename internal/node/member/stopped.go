@@ -42,7 +42,7 @@ func JoinedState(all *cluster.Membership) State {
 // SaveJoined saves the state of a node that was just added, and the leader's record of each
 // member's latest process start.
 func SaveJoined(docs StateStore, state State, met map[cluster.NodeID]wire.Run) error {
-	if err := docs.SavePeers(peersDoc{met}); err != nil {
+	if err := docs.SavePeers(peersDoc{Met: met}); err != nil {
 		return err
 	}
 	return docs.SaveState(state)

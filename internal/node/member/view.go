@@ -31,6 +31,8 @@ type View struct {
 	backup     string            // see [wire.Hello.Backup]
 	peerAddrs  map[cluster.NodeID]string
 	known      runsByID
+	log        wire.LogSummary
+	diverged   wire.Divergence  // see State
 	required   cluster.Features // see State.Features
 	reformedBy cluster.NodeID   // the member around which the cluster was last re-formed
 
@@ -92,6 +94,10 @@ func (m *Member) newView() *View {
 		v.Status = m.rep.Status()
 		v.Why, v.Election = slices.Concat(m.whyOtherClusters(), m.rep.Why(), m.whyApproval(&v.Membership)), m.rep.Election()
 		v.Why = slices.Concat(m.whyReformedTwice(), m.whyFoundedAgain(&v.Membership), v.Why)
+		v.Why = append(m.whyLogNotKept(), v.Why...)
+		if v.log, v.diverged = m.rep.LogSummary(), m.state.Diverged; v.halted() {
+			v.Why = m.whyDiverged()
+		}
 		v.OtherClusters = m.otherClusterAddrs()
 		v.CutOff = m.rep.CutOff()
 		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known

@@ -29,6 +29,7 @@ const tones = {
   stopped: "bad",
   conflict_two_clusters: "bad",
   conflict_reformed_twice: "bad",
+  conflict_logs_differ: "bad",
 };
 
 const calendar = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });

@@ -1,0 +1,160 @@
+package member
+
+import (
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"slices"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/network/wire"
+)
+
+// This file stops a cluster whose members have different committed entries, as after a disk was
+// put back to an older state. The replica finds that in raft's messages, and the member in the
+// Hello of each connection, before a snapshot can replace its log. A member that has the evidence
+// saves it, halts, and passes it on. Only an operator can continue, by re-forming the cluster.
+
+// processID returns [replica.Config.Process] for this run.
+func (cfg *Config) processID() uint64 {
+	h := fnv.New64a()
+	fmt.Fprint(h, cfg.Self.NodeID, cfg.Boots)
+	return h.Sum64()
+}
+
+// halted reports whether the member has stopped because the logs of the members differ.
+func (v *View) halted() bool { return len(v.diverged) > 0 }
+
+// differsFrom reports whether the peer is in this cluster, and its log contradicts this member's.
+func (v *View) differsFrom(peer wire.Hello) bool {
+	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || !v.log.Contradicts(peer.Log) {
+		return false
+	}
+	// A removed member stops the cluster only if it has what the cluster has lost. An old copy of
+	// a former only voter also has other entries, but it has written them by itself.
+	_, removed := v.Membership.Tombstone(peer.Self.NodeID)
+	return !removed || peer.Log.Supersedes(v.log)
+}
+
+// divergedFrom reports whether this member must exchange no entries or snapshots with the peer,
+// because the two logs differ or this member has halted. A peer that is known to run on an old
+// copy of its disk is refused for that instead, which doesn't stop the cluster.
+func (v *View) divergedFrom(peer wire.Hello) bool {
+	if peer.ClusterID != v.Status.ClusterID || !v.halted() && !v.differsFrom(peer) {
+		return false
+	}
+	code, _ := v.checkRun(peer)
+	return code == ""
+}
+
+// evidenceIn returns the logs in the peer's Hello that show a divergence, or nil.
+func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
+	// An unlisted peer counts if its own log differs: its addition may be among the lost entries.
+	if reported := v.Lists(peer) && len(peer.Diverged) > 0; !reported && !v.differsFrom(peer) {
+		return nil
+	}
+	generation, _ := v.checkGeneration(peer)
+	if run, _ := v.checkRun(peer); generation != "" || run != "" {
+		return nil
+	}
+	own := wire.MemberLog{ID: peer.Self.NodeID, Name: peer.Self.Name, Addr: peer.Self.PeerAddr, Log: peer.Log}
+	return append(slices.Clip(peer.Diverged), own)
+}
+
+// divergedText returns the reason with which a peer is refused. It names the log to keep,
+// because a member of an earlier release shows nothing else.
+func (v *View) divergedText() string {
+	if !v.halted() {
+		return "its log has other committed entries than that of " + v.cfg.Self.Name + "; keep all data directories"
+	}
+	return fmt.Sprintf("the cluster has lost acknowledged writes; keep the data directory of %s, and run `muster why` at %s",
+		v.diverged.Keep().Name, v.cfg.Self.Name)
+}
+
+// checkLogs runs after each round of effects. d is the evidence that the replica has found in a
+// message, or nil.
+func (m *Member) checkLogs(d *replica.Diverged) {
+	if d != nil {
+		m.halt(wire.MemberLog{ID: d.Peer, Name: m.view.Name(d.Peer), Addr: m.peers()[d.Peer], Log: d.Log})
+	}
+	if m.rep.CommittedTerm() > m.runs.log.Last().Term && !m.failed {
+		m.runs.log = m.rep.LogSummary().Committed()
+		m.publish() // the Hello must show the term before a snapshot with its entries is sent
+		m.saveRuns()
+	}
+}
+
+// halt stops the replica, and saves the logs of other members as evidence.
+func (m *Member) halt(logs ...wire.MemberLog) {
+	m.rep.Halt()
+	self, next, first := m.cfg.Self, m.state, len(m.state.Diverged) == 0
+	own := wire.MemberLog{ID: self.NodeID, Name: self.Name, Addr: self.PeerAddr, Log: m.rep.LogSummary()}
+	var changed bool
+	if next.Diverged, changed = next.Diverged.Merge(append(logs, own)...); !changed || m.failed || !m.save(next) {
+		return
+	}
+	m.publish()
+	if first {
+		m.emit(event.LogsDiffer{Keep: next.Diverged.Keep().Name})
+	}
+	m.spreadEvidence()
+}
+
+// spreadEvidence probes all members. The Hellos carry the evidence in both directions.
+func (m *Member) spreadEvidence() {
+	addrs := m.peers()
+	for _, x := range m.state.Diverged {
+		if _, listed := addrs[x.ID]; !listed && x.ID != m.cfg.Self.NodeID && x.Addr != "" {
+			addrs[x.ID] = x.Addr
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(addrs)) {
+		m.exchangeHellos(id, addrs[id])
+	}
+}
+
+// exchangeHellos probes a member, unless such a probe is in flight.
+func (m *Member) exchangeHellos(id cluster.NodeID, addr string) {
+	if m.exchanging[id] {
+		return
+	}
+	m.exchanging[id] = true
+	m.call(addr, id, wire.Request{Probe: &wire.Probe{}}, CallTimeout, func(wire.Response, wire.Hello, error) { delete(m.exchanging, id) })
+}
+
+// isKept reports whether the cluster should be re-formed around this member.
+func (m *Member) isKept() bool {
+	return len(m.state.Diverged) > 0 && m.state.Diverged.Keep().ID == m.cfg.Self.NodeID
+}
+
+func (m *Member) whyDiverged() []event.Reason {
+	d := m.state.Diverged
+	if len(d) == 0 {
+		return nil
+	}
+	keep := d.Keep()
+	var names []string
+	index, theirs := keep.Log.Commit, uint64(0)
+	for _, x := range d {
+		if at := keep.Log.DiffersAt(x.Log); x.Log.Contradicts(keep.Log) || at > 0 && at <= keep.Log.Commit {
+			names, index, theirs = append(names, x.Name), min(index, at), max(theirs, x.Log.Commit)
+		}
+	}
+	slices.Sort(names)
+	why := diagnose.ConflictLogsDiffer(keep.Name, index, keep.Log.Commit, names, theirs, m.cfg.Cluster)
+	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
+}
+
+// SetStoredLog makes the View of a member that does not run show its log to peers, so that the
+// member gets no snapshot from a peer with other committed entries. disk.Log may be nil.
+func (v *View) SetStoredLog(disk Disk) {
+	if disk.Log == nil {
+		return
+	}
+	var doc peersDoc
+	_, _ = disk.State.LoadPeers(&doc) // without the document, the terms of compacted entries are unknown
+	v.log = replica.SummarizeLog(disk.Log, doc.Log)
+}
