@@ -82,6 +82,10 @@ func sumOf(e *raftpb.Entry) uint64 {
 // Matching property, and must not overwrite an entry committed in an earlier term.
 func (t *checker) appending(p *process, j member.AppendJob) {
 	w := p.node.w
+	if w.rollbacks != nil {
+		w.rollbacks.appending(p, j.Append.Entries)
+		return
+	}
 	if p.node.givenUp {
 		return
 	}
@@ -113,6 +117,10 @@ func (t *checker) applying(p *process, j member.ApplyJob) {
 		return
 	}
 	w := p.node.w
+	if w.rollbacks != nil {
+		w.rollbacks.applying(p, j.Apply.Entries)
+		return
+	}
 	for _, e := range j.Apply.Entries {
 		index := e.GetIndex()
 		if p.applied > 0 && index != p.applied+1 {
@@ -188,8 +196,11 @@ func (t *checker) progress(p *process, applied, committed uint64) {
 // changed checks the status that a member publishes.
 func (t *checker) changed(p *process, v *member.View) {
 	w, s := p.node.w, &v.Status
-	if p.node.givenUp {
+	if p.node.givenUp || w.rollbacks != nil {
 		return
+	}
+	if p.keeps() != nil {
+		w.fail("%s halts, though no committed entry was lost: %s", p, v.Why[0].Text)
 	}
 	if s.Leader != 0 {
 		if have, ok := t.leaders[s.Term]; ok && have != s.Leader {

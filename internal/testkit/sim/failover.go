@@ -166,7 +166,7 @@ func (p *process) checkPreVotes(b *wire.Batch) {
 // than an election timeout after the leader's last message, p needs evidence of a crash.
 func (p *process) checkEvidence(what string) {
 	w, c := p.node.w, p.contact
-	if c.leader == nil || p.ticks-c.tick >= electionTicks {
+	if c.leader == nil || p.ticks-c.tick >= electionTicks || w.rollbacks != nil { // a member that halts forgets its leader
 		return
 	}
 	if _, term := p.m.Leader(); term != c.term {

@@ -233,6 +233,9 @@ func (p *process) boot() error {
 		return err
 	}
 	p.m = m
+	if w.rollbacks != nil {
+		w.rollbacks.checkHeld(p)
+	}
 	applied, _ := m.Indexes()
 	p.writer = member.Writer{Log: p.log, Restore: p.restore, Send: p.send}
 	p.applier = &member.Applier{Self: p.self.NodeID, Machine: p.machine, Snapshots: p.store, TakeWaiter: p.take}

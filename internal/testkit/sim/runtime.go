@@ -120,6 +120,9 @@ func (p *process) applyAll() error {
 		if err != nil {
 			return err
 		}
+		if r := p.node.w.rollbacks; r != nil {
+			r.checkHeld(p)
+		}
 		jobs = jobs[n:]
 		done = slices.Clone(done)
 		// Without jitter, so that the results keep their order.

@@ -49,6 +49,8 @@ type World struct {
 	watchers    []*watcher
 	lockClients []*lockClient
 
+	rollbacks *rollbacks // nil until the last part of a run; see rollBack
+
 	triggers   []trigger
 	transcript transcript
 	counters   map[string]int
