@@ -2,6 +2,7 @@ package muster
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"os"
@@ -59,11 +60,20 @@ type RestoreOptions struct {
 // fails, Restore leaves a missing or empty dir as it was, so a node that is started there has no data.
 // Errors: ErrData, ErrDisk, ErrConfig, and those of image.
 func Restore(dir string, opt RestoreOptions, image func(dir string) (index uint64, err error)) (Restoration, error) {
+	return RestoreContext(context.Background(), dir, opt, image)
+}
+
+// RestoreContext is like [Restore], but returns the error of ctx and changes nothing if ctx has already
+// ended. It doesn't interrupt image, which should watch ctx itself.
+func RestoreContext(
+	ctx context.Context, dir string, opt RestoreOptions, image func(dir string) (index uint64, err error),
+) (Restoration, error) {
 	opt.Cluster = cmp.Or(opt.Cluster, "muster")
 	checked, err := opt.check(dir)
-	if err != nil {
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return Restoration{}, err
 	}
+	checked.FS = fsys.FromContext(ctx)
 	r, err := recovery.Restore(dir, checked, image)
 	return Restoration(r), classify(err)
 }

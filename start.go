@@ -43,11 +43,12 @@ const Version = "0.4.0"
 // Start opens the state machine, and Close closes it. After an error, everything is closed again.
 // Errors: ErrConfig, ErrData, ErrNeedsRepair, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
 func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node, error) {
-	if err := configError(cfg.faults()); err != nil {
+	fs := fsys.FromContext(ctx)
+	if err := configError(cfg.faults(fs)); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	if _, err := os.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.noStartMode() {
+	if _, err := fs.Stat(cfg.DataDir); errors.Is(err, os.ErrNotExist) && cfg.noStartMode() {
 		return nil, configError([]error{errNoWay})
 	}
 	if err := ctx.Err(); err != nil {
@@ -57,7 +58,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if err != nil {
 		return nil, err
 	}
-	s := &starting{cfg: cfg, machine: machine, fs: fsys.FromContext(ctx), room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
+	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
 	s.peerPort = peerPort
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/internal/node"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Validate returns an [ErrConfig] that lists all faults of the configuration, or nil. It
@@ -23,7 +24,7 @@ import (
 // Validate changes nothing and doesn't use the network. So Start can still fail, for example
 // because a port is in use or a file of PeerTLS can't be read.
 func (c Config) Validate() error {
-	faults := c.faults()
+	faults := c.faults(fsys.OS)
 	if c.withPlainAddresses().noStartMode() {
 		faults = append(faults, errNoWay)
 	}
@@ -49,12 +50,12 @@ func configError(faults []error) error {
 
 // faults returns all mistakes in c. The texts name each field as Config.Field, which the muster
 // command replaces by its flag.
-func (c Config) faults() []error {
+func (c Config) faults(fs fsys.FS) []error {
 	written := c
 	c = c.withDefaults()
 	var faults []error
 	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
-	c.checkPaths(fault)
+	c.checkPaths(fs, fault)
 	c.checkNames(fault)
 	c.checkStartMode(fault)
 	c.checkExpect(fault)
@@ -109,8 +110,8 @@ const (
 	minSendRate = 100
 )
 
-func (c Config) checkPaths(fault func(string, ...any)) {
-	switch info, err := os.Stat(c.DataDir); {
+func (c Config) checkPaths(fs fsys.FS, fault func(string, ...any)) {
+	switch info, err := fs.Stat(c.DataDir); {
 	case c.DataDir == "":
 		fault("no data directory: set Config.DataDir")
 	case err == nil && !info.IsDir():
@@ -118,7 +119,7 @@ func (c Config) checkPaths(fault func(string, ...any)) {
 	case pathFault(err) != "":
 		fault("Config.DataDir %.200q: %s", c.DataDir, pathFault(err))
 	}
-	switch info, err := os.Stat(c.PinFile); {
+	switch info, err := fs.Stat(c.PinFile); {
 	case c.PinFile == "":
 	case within(c.DataDir, c.PinFile):
 		fault("Config.PinFile %q is inside the data directory: it would be lost with it", c.PinFile)
@@ -129,7 +130,7 @@ func (c Config) checkPaths(fault func(string, ...any)) {
 	}
 }
 
-// pathFault explains an error of os.Stat that means that nothing can be created at the path. It
+// pathFault explains an error of Stat that means that nothing can be created at the path. It
 // returns "" for other errors.
 func pathFault(err error) string {
 	switch {

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
@@ -22,7 +22,8 @@ import (
 type Export struct {
 	Size int64 // in bytes
 
-	file *os.File
+	fs   fsys.FS
+	file fsys.File
 	dir  string
 }
 
@@ -30,7 +31,7 @@ type Export struct {
 func (e *Export) Read(b []byte) (int, error) { return e.file.Read(b) }
 
 // Close deletes the file.
-func (e *Export) Close() error { return errors.Join(e.file.Close(), os.RemoveAll(e.dir)) }
+func (e *Export) Close() error { return errors.Join(e.file.Close(), e.fs.RemoveAll(e.dir)) }
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
 // remove it.
@@ -38,10 +39,11 @@ func (e *Export) Close() error { return errors.Join(e.file.Close(), os.RemoveAll
 // Deprecated: Only muster itself can use it: it serves the server's migration. Use [os.MkdirTemp].
 func (s *Store) MkdirTemp() (string, error) {
 	parent := s.opt.TempDir
-	if parent == "" && s.opt.FS == engine.OS {
+	fs, holdsStore := storefs.Files(s.opt.FS)
+	if parent == "" && (holdsStore || s.opt.FS == engine.OS) {
 		parent = s.engine.Dir
 	}
-	return os.MkdirTemp(parent, engine.TempPrefix+"tmp")
+	return fsys.MkdirTemp(fs, parent, engine.TempPrefix+"tmp")
 }
 
 // Export copies everything that was applied before the call to a temporary file, without
@@ -57,32 +59,33 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (_ *Expo
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+	fs, _ := storefs.Files(s.opt.FS)
 	dir, err := s.MkdirTemp()
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.RemoveAll(dir))
+			err = errors.Join(err, fs.RemoveAll(dir))
 		}
 	}()
 	path := filepath.Join(dir, "db")
-	if err := s.export(ctx, path, progress); err != nil {
+	if err := s.export(ctx, fs, path, progress); err != nil {
 		return nil, err
 	}
-	info, err := os.Stat(path)
+	info, err := fs.Stat(path)
 	if err != nil {
 		return nil, err
 	}
-	file, err := os.Open(path)
+	file, err := fs.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	return &Export{Size: info.Size(), file: file, dir: dir}, nil
+	return &Export{Size: info.Size(), fs: fs, file: file, dir: dir}, nil
 }
 
-func (s *Store) export(ctx context.Context, path string, progress func(percent int)) (err error) {
-	w, err := etcdsnap.Create(path)
+func (s *Store) export(ctx context.Context, fs fsys.FS, path string, progress func(percent int)) (err error) {
+	w, err := etcdsnap.Create(fs, path)
 	if err != nil {
 		return err
 	}
@@ -103,7 +106,7 @@ func (s *Store) export(ctx context.Context, path string, progress func(percent i
 			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
 			return nil
 		})
-		if err = cmp.Or(err, fsys.CheckSpace(filepath.Dir(path), etcdsnap.SpaceToWrite(total, size))); err != nil {
+		if err = cmp.Or(err, fsys.CheckSpace(fs, filepath.Dir(path), etcdsnap.SpaceToWrite(total, size))); err != nil {
 			return err
 		}
 		kv := &mvccpb.KeyValue{}

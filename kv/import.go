@@ -3,11 +3,11 @@ package kv
 import (
 	"cmp"
 	"context"
+	"path/filepath"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -25,13 +25,14 @@ func Import(ctx context.Context, file, dir string, progress func(percent int)) e
 	if err != nil {
 		return err
 	}
-	if err := fsys.CheckSpace(dir, f.Size); err != nil {
+	fs := fsys.FromContext(ctx)
+	if err := fsys.CheckSpace(fs, dir, f.Size); err != nil {
 		return err
 	}
-	if err := vfs.Default.MkdirAll(vfs.Default.PathJoin(dir, engine.SnapshotDB), 0o755); err != nil {
+	if err := fs.MkdirAll(filepath.Join(dir, engine.SnapshotDB), 0o755); err != nil {
 		return err
 	}
-	s := newTemporary(vfs.Default)
+	s := newTemporary(storefs.For(fs))
 	return s.engine.WithSnapshot(dir, func(d *engine.Database) error { return s.importFile(ctx, d, f, progress) })
 }
 

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/bulk"
 	"github.com/musterhq/muster/kv/internal/engine"
@@ -27,26 +25,27 @@ func Load(ctx context.Context, dir string, fill func(journal.Loader) error) erro
 
 // loadWith is [Load] with the limits in scratch.
 func loadWith(ctx context.Context, dir string, scratch bulk.Scratch, fill func(journal.Loader) error) (err error) {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	fs := fsys.FromContext(ctx)
+	if err := fs.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	if err := fsys.CheckSpace(dir, scratch.MinFree); err != nil {
+	if err := fsys.CheckSpace(fs, dir, scratch.MinFree); err != nil {
 		return err
 	}
 	db := filepath.Join(dir, engine.SnapshotDB)
-	if err := os.Mkdir(db, 0o755); err != nil {
+	if err := fsys.Mkdir(fs, db, 0o755); err != nil {
 		return fmt.Errorf("kv: load a store: %w", err)
 	}
-	scratch.Dir = filepath.Join(dir, engine.TempPrefix+"load")
+	scratch.FS, scratch.Dir = fs, filepath.Join(dir, engine.TempPrefix+"load")
 	defer func() {
-		if err = errors.Join(err, os.RemoveAll(scratch.Dir)); err != nil {
-			err = errors.Join(err, os.RemoveAll(db))
+		if err = errors.Join(err, fs.RemoveAll(scratch.Dir)); err != nil {
+			err = errors.Join(err, fs.RemoveAll(db))
 		}
 	}()
-	if err := os.Mkdir(scratch.Dir, 0o700); err != nil {
+	if err := fsys.Mkdir(fs, scratch.Dir, 0o700); err != nil {
 		return err
 	}
-	e := newTemporary(vfs.Default).engine
+	e := newTemporary(storefs.For(fs)).engine
 	e.NoMerging = true
 	return e.WithSnapshot(dir, func(d *engine.Database) error {
 		l := load.New(ctx, d, scratch, e.TableOptions(d))

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/audit"
 )
 
@@ -28,13 +28,13 @@ type Audit struct {
 }
 
 // check returns an error if the file can't be opened.
-func (a Audit) check(dataDir string) error {
+func (a Audit) check(disk fsys.FS, dataDir string) error {
 	dir, _ := filepath.Abs(filepath.Dir(a.File))
 	dataDir, _ = filepath.Abs(dataDir)
-	if _, err := os.Stat(a.File); dir == dataDir && errors.Is(err, fs.ErrNotExist) {
+	if _, err := disk.Stat(a.File); dir == dataDir && errors.Is(err, fs.ErrNotExist) {
 		return nil // the node creates this directory, and checks that it can write there
 	}
-	if err := audit.Check(a.File); err != nil {
+	if err := audit.Check(disk, a.File); err != nil {
 		return invalid("--audit-log: %w", err)
 	}
 	return nil
@@ -43,7 +43,7 @@ func (a Audit) check(dataDir string) error {
 // newAudit returns the running audit log, or nil if there is none.
 func (s *Server) newAudit() *audit.Log {
 	return audit.New(audit.Config{
-		File: s.cfg.Audit.File, NoReads: s.cfg.Audit.NoReads, Node: s.node.Status().Self.Name, Logger: s.log,
+		FS: s.services.FS, File: s.cfg.Audit.File, NoReads: s.cfg.Audit.NoReads, Node: s.node.Status().Self.Name, Logger: s.log,
 		User:   func(ctx context.Context) string { return s.api.User(ctx) }, // s.api is set later
 		Exempt: s.custom.hasMethod, HTTPContext: func(r *http.Request) context.Context { return s.api.HTTPContext(r) },
 		Secrets: s.cfg.secrets(),

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/listener"
 )
 
@@ -158,11 +159,12 @@ func (c Config) advertised(clients []*endpoint) string {
 // have created. authority is nil without a token. refused is called for each client whose
 // token is not valid.
 func (c *Config) enableTLS(
-	authority *muster.Authority, clients, metrics []*endpoint, advertised string, refused func(net.Addr, error),
-) (err error) {
+	ctx context.Context, authority *muster.Authority, clients, metrics []*endpoint, advertised string,
+	refused func(net.Addr, error),
+) error {
 	if c.TLS.Auto {
-		c.TLS.CertFile, c.TLS.KeyFile, err = autoTLS(c.Node.DataDir, append(hosts(clients, advertised), c.TLS.Names...), time.Now())
-		if err != nil {
+		names := append(hosts(clients, advertised), c.TLS.Names...)
+		if err := c.TLS.useAutoTLS(fsys.FromContext(ctx), c.Node.DataDir, names, time.Now()); err != nil {
 			return err
 		}
 	}

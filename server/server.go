@@ -26,7 +26,9 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
 	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/etcd/storehook"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/audit"
 	"github.com/musterhq/muster/server/internal/budget"
@@ -110,7 +112,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cfg.Audit.check(cfg.Node.DataDir); err != nil {
+	if err := cfg.Audit.check(fsys.FromContext(ctx), cfg.Node.DataDir); err != nil {
 		return nil, err
 	}
 	clients, monitoring, err := cfg.endpoints()
@@ -131,7 +133,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 
 	m := metrics.New(cfg.Metrics == "extensive")
 	store := kv.New(storehook.Options(ctx, kv.Options{
-		CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
+		FS: storefs.For(fsys.FromContext(ctx)), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
 		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied,
 	}))
 	cb := &callbacks{metrics: m}
@@ -149,7 +151,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	var s *Server // it is set before the first handshake
 	refused := func(client net.Addr, err error) { s.audit.HandshakeFailed(client, err) }
-	if err := cfg.enableTLS(node.Authority(), clients, monitoring, advertised, refused); err != nil {
+	if err := cfg.enableTLS(ctx, node.Authority(), clients, monitoring, advertised, refused); err != nil {
 		return nil, errors.Join(err, closePorts(), node.Close())
 	}
 	var tracer *tracing.Tracer
@@ -158,7 +160,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 			return nil, errors.Join(err, closePorts(), node.Close())
 		}
 	}
-	s = newServer(cfg, node, store, cb, auth, added, tracer, address.NetworkOf(ctx))
+	s = newServer(ctx, cfg, node, store, cb, auth, added, tracer)
 	s.library = node
 	s.advertise, _, _ = strings.Cut(advertised, ",")
 	if cfg.Registerer != nil {
@@ -172,10 +174,11 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// newServer returns a server that isn't running yet. tracer is nil if tracing is off.
+// newServer returns a server that isn't running yet. tracer is nil if tracing is off. The server
+// uses the file system and the network that ctx carries.
 func newServer(
-	cfg Config, node member, store *kv.Store, cb *callbacks,
-	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer, network address.Network,
+	ctx context.Context, cfg Config, node member, store *kv.Store, cb *callbacks,
+	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer,
 ) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
 	if tracer != nil {
@@ -192,14 +195,15 @@ func newServer(
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
-		Store: store, DataDir: cfg.Node.DataDir, Log: log, RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(),
+		Store: store, DataDir: cfg.Node.DataDir, FS: fsys.FromContext(ctx), Log: log,
+		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(),
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
 	s.node = instrumentedNode{node, cb.metrics, s.services}
 	s.services.Node = s.node
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
-	s.admin = s.newAdmin(network)
+	s.admin = s.newAdmin(address.NetworkOf(ctx))
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
 	leases := lessor.NewKeeper(lessor.Config{Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log})

@@ -23,7 +23,6 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/kv"
@@ -253,7 +252,7 @@ func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
 	cfg := Config{RequestTimeout: patience, GRPC: GRPC{}.withDefaults()}
 	change(&cfg)
 	cb.addTo(&cfg.Node)
-	s := newServer(cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil, address.NetworkOf(t.Context()))
+	s := newServer(t.Context(), cfg, n, store, cb, etcdapi.Authentication{}, &custom{}, nil)
 	s.advertise = addr
 	s.serve([]*endpoint{{Listener: l}}, nil)
 	t.Cleanup(func() {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -238,7 +239,7 @@ func TestAutoTLSKeepsItsCertificate(t *testing.T) {
 		t.Error("a restart makes another certificate, which clients that were given the first don't trust")
 	}
 	s.Close()
-	if _, _, err := autoTLS(dir, []string{"localhost", "127.0.0.1"}, time.Now().Add(autoTLSLife-minAutoTLSLife+time.Hour)); err != nil {
+	if _, _, err := autoTLS(fsys.OS, dir, []string{"localhost", "127.0.0.1"}, time.Now().Add(autoTLSLife-minAutoTLSLife+time.Hour)); err != nil {
 		t.Fatal(err)
 	}
 	if third, _ := os.ReadFile(file); bytes.Equal(third, second) {

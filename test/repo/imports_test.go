@@ -13,7 +13,8 @@ const (
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// formats are the files and requests that kv and the server both read.
-	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/journal internal/etcd/migrationstate internal/etcd/keyrange "
+	formats = "internal/etcd/etcdsnap internal/etcd/backup internal/etcd/journal internal/etcd/migrationstate internal/etcd/keyrange " +
+		"internal/etcd/storefs "
 	// files is access to the disk, which knows nothing of Raft.
 	files = "internal/storage/fsys internal/storage/diskio "
 )

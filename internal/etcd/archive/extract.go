@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
@@ -195,10 +194,11 @@ func (x *extraction) scan(ctx context.Context, f *File, visit func(Point)) error
 
 // run carries out the plan in dir, and starts again with another plan if a file turns out to be unusable.
 func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	disk := fsys.FromContext(ctx)
+	if err := disk.MkdirAll(dir, 0o700); err != nil {
 		return Extracted{}, err
 	}
-	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+	if files, err := disk.List(dir); err != nil || len(files) > 0 {
 		return Extracted{}, errors.Join(fmt.Errorf("can't restore to %s: it must be an empty directory", dir), err)
 	}
 	for {
@@ -207,10 +207,10 @@ func (x *extraction) run(ctx context.Context, dir string) (Extracted, error) {
 		if len(x.opt.Prefix) > 0 {
 			need = 0
 		}
-		if err := fsys.CheckSpace(dir, need+x.reserve); err != nil {
+		if err := fsys.CheckSpace(disk, dir, need+x.reserve); err != nil {
 			return Extracted{}, err
 		}
-		r := &replay{extraction: x, dir: dir}
+		r := &replay{extraction: x, disk: disk, dir: dir}
 		err := kv.Load(ctx, dir, func(l journal.Loader) error { return r.fill(ctx, l) })
 		if err == nil {
 			return x.result(r), nil

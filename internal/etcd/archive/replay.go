@@ -16,6 +16,7 @@ import (
 // replay is one attempt to load the files of a plan into a store.
 type replay struct {
 	*extraction
+	disk   fsys.FS // that holds dir
 	dir    string
 	loader journal.Loader // nil: only point is updated
 
@@ -97,7 +98,7 @@ func (r *replay) load(c etcdsnap.Change, add func(etcdsnap.Change) error) error 
 	}
 	if r.unchecked += len(c.Key) + len(c.Value); r.unchecked >= checkBytes {
 		r.unchecked = 0
-		if err := fsys.CheckSpace(r.dir, r.reserve+2*checkBytes); err != nil {
+		if err := fsys.CheckSpace(r.disk, r.dir, r.reserve+2*checkBytes); err != nil {
 			return err
 		}
 	}

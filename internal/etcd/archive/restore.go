@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/etcd/target"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
@@ -52,14 +50,14 @@ func Restore(
 		opt.Node.Source = fmt.Sprintf("position %d-%016x %d %t",
 			expected.Position.Seq, expected.Position.Sum, opt.BumpRevision, opt.MarkCompacted)
 		var got Extracted
-		out, err := muster.Restore(dir, opt.Node, func(image string) (_ uint64, err error) {
+		out, err := muster.RestoreContext(ctx, dir, opt.Node, func(image string) (_ uint64, err error) {
 			if got, err = x.run(ctx, image); err != nil {
 				return 0, err
 			}
 			if got.Position != expected.Position {
 				return 0, errMispredicted
 			}
-			return kv.PrepareFounding(vfs.Default, image, founding)
+			return kv.PrepareFounding(storefs.For(fsys.FromContext(ctx)), image, founding)
 		})
 		if err == nil {
 			return out, got, nil
@@ -127,18 +125,19 @@ func Verify(
 	if err != nil {
 		return Verified{}, err
 	}
-	dir, err := os.MkdirTemp(scratch, ScratchPrefix)
+	fs := fsys.FromContext(ctx)
+	dir, err := fsys.MkdirTemp(fs, scratch, ScratchPrefix)
 	if err != nil {
 		return Verified{}, fmt.Errorf("create a scratch directory: %w", err)
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if usage, err := fsys.OS.Usage(dir); err == nil {
+	defer func() { err = errors.Join(err, fs.RemoveAll(dir)) }()
+	if usage, err := fs.Usage(dir); err == nil {
 		x.reserve = int64(min(usage.Total/10, 1<<30))
 	}
 	if out.Extracted, err = x.run(ctx, dir); err != nil {
 		return Verified{}, err
 	}
-	info, err := kv.InspectImage(ctx, vfs.Default, dir)
+	info, err := kv.InspectImage(ctx, storefs.For(fs), dir)
 	if err != nil {
 		return Verified{}, err
 	}

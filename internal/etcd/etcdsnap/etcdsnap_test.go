@@ -18,6 +18,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 func must(t *testing.T, err error) {
@@ -42,7 +44,7 @@ func sample(t *testing.T) (path string, st State, changes []Change) {
 		Auth: Auth{true, 7, []*authpb.User{{Name: []byte("root"), Password: []byte("hash")}}, []*authpb.Role{{Name: []byte("r")}}},
 	}
 	path = filepath.Join(t.TempDir(), "db")
-	w, err := Create(path)
+	w, err := Create(fsys.OS, path)
 	must(t, err)
 	w.sorter.runBytes = 8 << 10
 	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(len(changes)) {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
-	"os"
 
 	bolt "go.etcd.io/bbolt"
 )
@@ -59,7 +58,7 @@ func MinSize(start []byte) int64 {
 // would follow a cycle until it runs out of memory. Its own Tx.Check is not safe for
 // damaged files, because it runs in a goroutine that a memory fault can crash.
 // checkPages returns the number of entries in all pages.
-func checkPages(ctx context.Context, tx *bolt.Tx, f *os.File, size int64) (entries int64, err error) {
+func checkPages(ctx context.Context, tx *bolt.Tx, f io.ReaderAt, size int64) (entries int64, err error) {
 	if tx.Size() > size {
 		return 0, Damaged("the file is incomplete: it has %d of %d bytes", size, tx.Size())
 	}

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -21,6 +20,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // File is a snapshot file. Each method opens and closes the database, because bbolt maps
@@ -29,20 +30,22 @@ type File struct {
 	State
 	Size    int64 // in bytes
 	Entries int64 // approximate number of changes, for showing progress
+	fs      fsys.FS
 	path    string
 }
 
 // Open reads the state of a snapshot, or of the database of a stopped etcd. It does not
-// check the SHA-256; package snapshot does.
+// check the SHA-256; package snapshot does. The file is on the file system of ctx.
 func Open(ctx context.Context, path string) (*File, error) {
-	info, err := os.Stat(path)
+	fs := fsys.FromContext(ctx)
+	info, err := fs.Stat(path)
 	if err != nil {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
 		return nil, errors.New("a snapshot must be a regular file; in etcd's data directory it is member/snap/db")
 	}
-	raw, err := os.Open(path)
+	raw, err := fs.Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +53,7 @@ func Open(ctx context.Context, path string) (*File, error) {
 	if start, err := io.ReadAll(io.LimitReader(raw, 512)); !Detect(start) {
 		return nil, cmp.Or(err, ErrForeign)
 	}
-	f := &File{Size: info.Size(), path: path}
+	f := &File{Size: info.Size(), fs: fs, path: path}
 	return f, f.view(func(tx *bolt.Tx) error {
 		if f.Entries, err = checkPages(ctx, tx, raw, f.Size); err != nil {
 			return err
@@ -62,16 +65,21 @@ func Open(ctx context.Context, path string) (*File, error) {
 	})
 }
 
-// view calls read with the open database. bbolt trusts the offsets in a file, so view
+// view calls read with the open database.
+func (f *File) view(read func(*bolt.Tx) error) error {
+	return readReal(f.fs, f.path, func(path string) error { return viewFile(path, read) })
+}
+
+// viewFile calls read with the database at path. bbolt trusts the offsets in a file, so viewFile
 // turns panics and memory faults into ErrDamaged.
-func (f *File) view(read func(*bolt.Tx) error) (err error) {
+func viewFile(path string, read func(*bolt.Tx) error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = Damaged("the database can't be read: %v", cause)
 		}
 	}()
-	db, err := bolt.Open(f.path, 0, &bolt.Options{ReadOnly: true, Timeout: time.Second})
+	db, err := bolt.Open(path, 0, &bolt.Options{ReadOnly: true, Timeout: time.Second})
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return errors.New("a running etcd has locked the file; stop etcd, or use `etcdctl snapshot save`")
 	}

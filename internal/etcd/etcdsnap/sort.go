@@ -5,15 +5,16 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
-	"os"
 	"slices"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // sorter is an external merge sort. It sorts records in memory, appends them to a file
 // as one run, and merges all runs at the end. In the file, each record follows its
 // length as a uvarint.
 type sorter struct {
-	file     *os.File
+	file     fsys.File
 	runBytes int      // size of a run
 	runEnds  []int64  // offsets in the file
 	records  [][]byte // of the current run
@@ -43,9 +44,12 @@ func (s *sorter) writeRun() error {
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	end, err := s.file.Seek(0, io.SeekCurrent)
-	s.runEnds, s.records, s.size = append(s.runEnds, end), nil, 0
-	return err
+	info, err := s.file.Stat()
+	if err != nil {
+		return err
+	}
+	s.runEnds, s.records, s.size = append(s.runEnds, info.Size()), nil, 0
+	return nil
 }
 
 // merge returns a reader of all records. They are in the order of their first

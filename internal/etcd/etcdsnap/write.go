@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 const (
@@ -30,25 +32,29 @@ func SpaceToWrite(changes, bytes int64) int64 { return 3*(bytes+changes*changeOv
 
 // Writer writes the database of a snapshot. The caller appends the SHA-256.
 type Writer struct {
+	fs      fsys.FS
 	path    string
 	sorter  sorter
 	last    int64 // highest revision that was added
 	written int64 // number of changes in the database
 }
 
+// sortSuffix is added to the path of the database to name the temporary file.
+const sortSuffix = ".sort"
+
 // Create returns a Writer for a new database at path. It keeps a temporary file next
 // to the database until it is closed.
-func Create(path string) (*Writer, error) {
-	f, err := os.OpenFile(path+".sort", os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+func Create(fs fsys.FS, path string) (*Writer, error) {
+	f, err := fsys.Private(fs).Create(path + sortSuffix)
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{path: path, sorter: sorter{file: f, runBytes: runBytes}, last: 1}, nil
+	return &Writer{fs: fs, path: path, sorter: sorter{file: f, runBytes: runBytes}, last: 1}, nil
 }
 
 // Close deletes the temporary file.
 func (w *Writer) Close() error {
-	return errors.Join(w.sorter.file.Close(), os.Remove(w.sorter.file.Name()))
+	return errors.Join(w.sorter.file.Close(), w.fs.Remove(w.path+sortSuffix))
 }
 
 // Add adds a copy of a change. Changes may be added in any order.
@@ -83,7 +89,13 @@ func (w *Writer) Finish(ctx context.Context, st State, progress func(changes int
 	if err != nil {
 		return err
 	}
-	db, err := bolt.Open(w.path, 0o600, &bolt.Options{PageSize: 4096})
+	return writeReal(w.fs, w.path, func(path string) error { return w.writeDatabase(ctx, path, st, records, progress) })
+}
+
+// writeDatabase creates the database at path, which is on the file system of the operating system.
+func (w *Writer) writeDatabase(ctx context.Context, path string, st State, records *merger, progress func(int64)) error {
+	isCopy := path != w.path
+	db, err := bolt.Open(path, 0o600, &bolt.Options{PageSize: 4096, NoSync: isCopy, NoGrowSync: isCopy})
 	if err != nil {
 		return err
 	}
@@ -99,7 +111,7 @@ func (w *Writer) Finish(ctx context.Context, st State, progress func(changes int
 	if err = errors.Join(err, db.Close()); err != nil {
 		return err
 	}
-	return os.Truncate(w.path, size) // bbolt allocates ahead
+	return os.Truncate(path, size) // bbolt allocates ahead
 }
 
 // writeChanges writes as many records as fit into one transaction.

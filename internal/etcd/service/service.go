@@ -6,6 +6,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -16,6 +17,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -86,6 +88,7 @@ type Member struct {
 	Node            Node
 	Store           *kv.Store
 	DataDir         string
+	FS              fsys.FS // holds DataDir and the other files of services; nil: fsys.OS
 	Log             *slog.Logger
 	RequestTimeout  time.Duration
 	ElectionTimeout time.Duration
@@ -95,6 +98,9 @@ type Member struct {
 
 	running sync.WaitGroup
 }
+
+// Files returns the member's file system.
+func (m *Member) Files() fsys.FS { return cmp.Or(m.FS, fsys.OS) }
 
 // AddRoutes adds the routes of all services to h.
 func (m *Member) AddRoutes(h *admin.Handler) {

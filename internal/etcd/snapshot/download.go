@@ -4,13 +4,14 @@ import (
 	"bufio"
 	"context"
 	"io"
-	"os"
+	"path/filepath"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // ProgressKey is the gRPC metadata key by which a client of Maintenance.Snapshot asks muster
@@ -41,13 +42,14 @@ func DownloadAs(
 // writeFile writes a snapshot to path in the format of name, syncs and verifies the file, and returns its
 // size. produce must call write once, with the plain snapshot and its size.
 func writeFile(ctx context.Context, path, name string, produce func(write func(io.Reader, int64) error) error) (size int64, err error) {
-	file, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_RDWR, 0o600)
+	fs := fsys.FromContext(ctx)
+	file, err := fsys.Private(fs).Create(path)
 	if err != nil {
 		return 0, err
 	}
 	defer file.Close()
 	err = produce(func(r io.Reader, size int64) error {
-		p, w := packingOf(name), &fileWriter{file: file}
+		p, w := packingOf(name), &fileWriter{fs: fs, dir: filepath.Dir(path), file: file}
 		if !p.compresses() {
 			if err := w.expect(size); err != nil {
 				return err
@@ -62,16 +64,24 @@ func writeFile(ctx context.Context, path, name string, produce func(write func(i
 	if err == nil {
 		err = file.Sync()
 	}
-	if err == nil {
-		size, err = file.Seek(0, io.SeekCurrent)
-	}
-	if err == nil {
-		_, err = file.Seek(0, io.SeekStart)
-	}
 	if err != nil {
-		return size, err
+		return 0, err
 	}
-	return size, Verify(ctx, file)
+	return verifyFile(ctx, fs, path)
+}
+
+// verifyFile verifies the snapshot at path, and returns the size of the file.
+func verifyFile(ctx context.Context, fs fsys.FS, path string) (size int64, err error) {
+	file, err := fs.Open(path)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), Verify(ctx, file)
 }
 
 // Stream writes a snapshot of a server to w, verifies it on the way, and returns its size. It calls

@@ -19,7 +19,9 @@ const syncBytes = 32 << 20
 // gigabytes of unwritten pages could delay the syncs of a Raft log on the same disk. Once the file
 // exceeds its expected size, fileWriter fails before the disk is full.
 type fileWriter struct {
-	file     *os.File
+	fs       fsys.FS
+	dir      string // that holds the file
+	file     fsys.File
 	expected int64 // number of further bytes for which the free space has been checked
 	unsynced int
 }
@@ -27,7 +29,7 @@ type fileWriter struct {
 // expect returns an error that wraps ENOSPC unless size bytes fit on the disk.
 func (w *fileWriter) expect(size int64) error {
 	w.expected = size
-	return fsys.CheckSpace(filepath.Dir(w.file.Name()), size)
+	return fsys.CheckSpace(w.fs, w.dir, size)
 }
 
 // Write implements io.Writer.
@@ -39,7 +41,7 @@ func (w *fileWriter) Write(b []byte) (int, error) {
 	}
 	w.unsynced, err = 0, w.file.Sync()
 	if err == nil && w.expected < 0 {
-		err = fsys.CheckSpace(filepath.Dir(w.file.Name()), 2*syncBytes)
+		err = fsys.CheckSpace(w.fs, w.dir, 2*syncBytes)
 	}
 	return n, err
 }
@@ -51,18 +53,21 @@ const descriptors = "/proc/self/fd"
 // doesn't leave a copy of the cluster's data behind.
 type tempFile struct {
 	fileWriter
-	path string // by which the file can be opened
+	path     string // by which the file can be opened
+	unlinked bool
 }
 
 // createTemp creates a temporary file in dir, if size bytes fit there.
-func createTemp(dir string, size int64) (*tempFile, error) {
-	f, err := os.CreateTemp(dir, tempPrefix)
+func createTemp(fs fsys.FS, dir string, size int64) (*tempFile, error) {
+	f, path, err := fsys.CreateTemp(fs, dir, tempPrefix)
 	if err != nil {
 		return nil, tempError(err)
 	}
-	t := &tempFile{fileWriter{file: f}, f.Name()}
-	if again := fmt.Sprint(descriptors, "/", f.Fd()); isFile(again, f) && os.Remove(f.Name()) == nil {
-		t.path = again
+	t := &tempFile{fileWriter: fileWriter{fs: fs, dir: filepath.Dir(path), file: f}, path: path}
+	if f, ok := f.(osFile); ok {
+		if again := fmt.Sprint(descriptors, "/", f.Fd()); isFile(fs, again, f) && fs.Remove(path) == nil {
+			t.path, t.unlinked = again, true
+		}
 	}
 	if err := t.expect(size); err != nil {
 		t.Close()
@@ -80,8 +85,8 @@ func (t *tempFile) Write(b []byte) (int, error) {
 // Close closes and deletes the file. It ignores errors, because nothing depends on the file any more.
 func (t *tempFile) Close() {
 	_ = t.file.Close()
-	if t.path == t.file.Name() {
-		_ = os.Remove(t.path)
+	if !t.unlinked {
+		_ = t.fs.Remove(t.path)
 	}
 }
 
@@ -95,34 +100,49 @@ func tempError(err error) error {
 
 // tempDirFor returns the directory for the temporary files of a restore to dir. Unless the user has set
 // TMPDIR, it is on the disk of dir: /tmp is often small or in memory, and read-only in containers.
-func tempDirFor(dir string) string {
-	if _, err := os.Stat(descriptors); err != nil || os.Getenv("TMPDIR") != "" {
-		return os.TempDir() // on this system, the temporary file would be visible in dir
+// The result "" stands for [os.TempDir].
+func tempDirFor(fs fsys.FS, dir string) string {
+	if _, err := fs.Stat(descriptors); err != nil || os.Getenv("TMPDIR") != "" {
+		return "" // on this system, the temporary file would be visible in dir
 	}
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if info, err := os.Stat(dir); err == nil && info.IsDir() {
+		if info, err := fs.Stat(dir); err == nil && info.IsDir() {
 			break
 		}
 	}
 	return dir
 }
 
-// reopenable returns r if it is a file, and opening it by its name gives the same bytes as reading r.
+// randomAccess is a file that can be read in any order.
+type randomAccess interface {
+	io.ReaderAt
+	Stat() (os.FileInfo, error)
+}
+
+// osFile is an open file of the operating system.
+type osFile interface {
+	randomAccess
+	io.Seeker
+	Name() string
+	Fd() uintptr
+}
+
+// reopenable returns r if it is a file, and opening it by its name in fs gives the same bytes as reading r.
 // Otherwise it returns nil.
-func reopenable(r io.Reader) *os.File {
-	f, ok := r.(*os.File)
+func reopenable(fs fsys.FS, r io.Reader) osFile {
+	f, ok := r.(osFile)
 	if !ok {
 		return nil
 	}
-	if at, err := f.Seek(0, io.SeekCurrent); err != nil || at != 0 || !isFile(f.Name(), f) {
+	if at, err := f.Seek(0, io.SeekCurrent); err != nil || at != 0 || !isFile(fs, f.Name(), f) {
 		return nil
 	}
 	return f
 }
 
 // isFile reports whether f is a regular file that has the given path.
-func isFile(path string, f *os.File) bool {
+func isFile(fs fsys.FS, path string, f osFile) bool {
 	opened, openedErr := f.Stat()
-	named, namedErr := os.Stat(path)
-	return cmp.Or(openedErr, namedErr) == nil && opened.Mode().IsRegular() && os.SameFile(opened, named)
+	named, namedErr := fs.Stat(path)
+	return cmp.Or(openedErr, namedErr) == nil && opened.Mode().IsRegular() && fsys.SameFile(opened, named)
 }

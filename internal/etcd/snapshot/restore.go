@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/etcd/backup"
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 )
@@ -36,17 +34,18 @@ type Info struct {
 // Describe verifies a snapshot and describes its content. It extracts the snapshot in
 // opt.TempDir, which needs as much space as the plain snapshot has, or twice that for a copy.
 func Describe(ctx context.Context, r io.Reader, opt Options) (info Info, err error) {
-	dir, err := os.MkdirTemp(opt.TempDir, tempPrefix)
+	fs := fsys.FromContext(ctx)
+	dir, err := fsys.MkdirTemp(fs, opt.TempDir, tempPrefix)
 	if err != nil {
 		return info, tempError(err)
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	defer func() { err = errors.Join(err, fs.RemoveAll(dir)) }()
 	err = withVerified(ctx, r, opt, func(d *digest, extract func(dir string) error) (err error) {
 		if err := extract(dir); err != nil {
 			return err
 		}
 		info.Bytes = d.size
-		info.ImageInfo, err = kv.InspectImage(ctx, vfs.Default, dir)
+		info.ImageInfo, err = kv.InspectImage(ctx, storefs.For(fs), dir)
 		return withName(r, err)
 	})
 	return info, err
@@ -68,7 +67,8 @@ type RestoreOptions struct {
 // snapshot's content. See [muster.Restore].
 func Restore(ctx context.Context, r io.Reader, dir string, opt RestoreOptions) (out muster.Restoration, err error) {
 	founding := kv.FoundingOptions{BumpRevision: opt.BumpRevision, MarkCompacted: opt.MarkCompacted, KeepAlarms: true}
-	opt.TempDir = cmp.Or(opt.TempDir, tempDirFor(dir))
+	fs := fsys.FromContext(ctx)
+	opt.TempDir = cmp.Or(opt.TempDir, tempDirFor(fs, dir))
 	err = withVerified(ctx, r, opt.Options, func(d *digest, extract func(dir string) error) (err error) {
 		// Nodes found a cluster together only if their Source is equal, in every release. Pebble's
 		// files differ between two restores, but the state depends only on these values.
@@ -79,11 +79,11 @@ func Restore(ctx context.Context, r io.Reader, dir string, opt RestoreOptions) (
 				return err
 			}
 		}
-		out, err = muster.Restore(dir, opt.Node, func(image string) (uint64, error) {
+		out, err = muster.RestoreContext(ctx, dir, opt.Node, func(image string) (uint64, error) {
 			if err := extract(image); err != nil {
 				return 0, err
 			}
-			return kv.PrepareFounding(vfs.Default, image, founding)
+			return kv.PrepareFounding(storefs.For(fs), image, founding)
 		})
 		return err
 	})
@@ -95,10 +95,11 @@ func Restore(ctx context.Context, r io.Reader, dir string, opt RestoreOptions) (
 func withVerified(ctx context.Context, r io.Reader, opt Options, use func(*digest, func(string) error) error) error {
 	var d *digest
 	var temp *tempFile
-	plain := reopenable(r)
+	fs := fsys.FromContext(ctx)
+	plain := reopenable(fs, r)
 	err := unpack(ctx, r, opt, func(snapshot io.Reader, size int64) (err error) {
-		if !isSnapshot(plain) {
-			if temp, err = createTemp(opt.TempDir, size); err != nil {
+		if plain == nil || !isSnapshot(plain) {
+			if temp, err = createTemp(fs, opt.TempDir, size); err != nil {
 				return err
 			}
 			snapshot = io.TeeReader(snapshot, temp)
@@ -120,8 +121,8 @@ func withVerified(ctx context.Context, r io.Reader, opt Options, use func(*diges
 	})
 }
 
-// isSnapshot reports whether f is a plain snapshot. f may be nil.
-func isSnapshot(f *os.File) bool {
+// isSnapshot reports whether f is a plain snapshot.
+func isSnapshot(f io.ReaderAt) bool {
 	start := make([]byte, blockLen)
 	n, _ := f.ReadAt(start, 0) // after an error, n is too small for a snapshot
 	return detect(start[:n]) == formatSnapshot
@@ -132,14 +133,15 @@ func (d *digest) extract(ctx context.Context, path, dir string, progress func(pe
 	if !d.oldFormat {
 		return kv.Import(ctx, path, dir, progress)
 	}
-	if err := fsys.CheckSpace(dir, d.size); err != nil {
+	fs := fsys.FromContext(ctx)
+	if err := fsys.CheckSpace(fs, dir, d.size); err != nil {
 		return err
 	}
-	f, err := os.Open(path)
+	f, err := fs.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, err = backup.Extract(contextReader{ctx, io.NewSectionReader(f, 0, d.size)}, vfs.Default, dir)
+	_, err = backup.Extract(contextReader{ctx, io.NewSectionReader(f, 0, d.size)}, storefs.For(fs), dir)
 	return err
 }

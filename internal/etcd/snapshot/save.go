@@ -6,6 +6,8 @@
 // other functions read both. They also find a snapshot in compressed data (gzip, zstd, bzip2) and
 // in an archive (tar, zip), which they recognise by content.
 //
+// Paths refer to the file system that the context carries; see package fsys.
+//
 // Memory use does not depend on the number of keys. When its context ends, a function removes
 // its temporary files and returns the context's error. It can't interrupt a blocked Read or
 // Write of the caller's stream, so the same context should govern that stream.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/backup"
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 const (
@@ -78,7 +79,7 @@ func unpack(ctx context.Context, r io.Reader, opt Options, use func(snapshot io.
 		s.opt.Entry = entryName("", opt.Entry)
 	}
 	source := &errorRecorder{r: contextReader{ctx, r}}
-	err := s.walk(item{Reader: source, file: reopenable(r)})
+	err := s.walk(item{Reader: source, file: reopenable(fsys.FromContext(ctx), r)})
 	switch {
 	case source.err != nil, ctx.Err() != nil: // a decoder may have reported this error as damage
 		return cmp.Or(source.err, ctx.Err())
@@ -111,10 +112,10 @@ type search struct {
 // item is the input of unpack, or a file inside it.
 type item struct {
 	io.Reader
-	file  *os.File // has the same bytes; nil if there is no such file
-	name  string   // path in the enclosing archives; "" outside an archive
-	size  int64    // 0 if unknown
-	depth int      // number of enclosing archives and compressions
+	file  randomAccess // has the same bytes; nil if there is no such file
+	name  string       // path in the enclosing archives; "" outside an archive
+	size  int64        // 0 if unknown
+	depth int          // number of enclosing archives and compressions
 }
 
 // walk looks for snapshots in an item. It ignores an item of an unknown format.
@@ -208,7 +209,7 @@ func (s *search) walkTar(it item) error {
 func (s *search) walkZip(it item) (err error) {
 	s.archive = true
 	if it.file == nil { // the list of files is at the end
-		temp, err := createTemp(s.opt.TempDir, it.size)
+		temp, err := createTemp(fsys.FromContext(s.ctx), s.opt.TempDir, it.size)
 		if err != nil {
 			return err
 		}

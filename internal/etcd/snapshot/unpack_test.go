@@ -16,6 +16,7 @@ import (
 	"testing/iotest"
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // packed returns content in the format that the name stands for.
@@ -194,7 +195,7 @@ func TestCopyInTheDataDirectoryDoesNotDisturbARestore(t *testing.T) {
 	_, saved, _ := sample(t, 100)
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", "")
-	if got := tempDirFor(filepath.Join(dir, "a", "b")); got != dir {
+	if got := tempDirFor(fsys.OS, filepath.Join(dir, "a", "b")); got != dir {
 		t.Errorf("the copy is in %s, want %s", got, dir)
 	}
 	_, err := Restore(t.Context(), bytes.NewReader(packed(t, ".gz", saved)), dir, RestoreOptions{})

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"os"
 
 	"github.com/musterhq/muster/internal/etcd/backup"
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
@@ -30,7 +29,7 @@ func Verify(ctx context.Context, r io.Reader) error {
 
 // withName adds the name of r to err, if r is a file.
 func withName(r io.Reader, err error) error {
-	if f, ok := r.(*os.File); ok && err != nil {
+	if f, ok := r.(osFile); ok && err != nil {
 		return fmt.Errorf("%s: %w", f.Name(), err)
 	}
 	return err

@@ -1,5 +1,5 @@
-// Package storehook lets a test change the stores that the server creates: their file system, their
-// memory and their speed. The hooks travel in a context, as the file system of package fsys does.
+// Package storehook lets a test change the stores that the server creates: their memory and their speed.
+// The hooks travel in a context, as the file system of package fsys does.
 package storehook
 
 import (

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"math"
-	"os"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -48,7 +47,7 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 	if _, err := folderPrefix(opt.Folder); err != nil {
 		return nil, fmt.Errorf("target %s: %w", root, err)
 	}
-	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: fsys.OS, disk: newDisk(root)}
+	d := &directory{root: root, folder: opt.Folder, dataDir: opt.DataDir, fs: fsys.FromContext(ctx), disk: newDisk(root)}
 	err = d.disk.run(ctx, func(func() error) error {
 		if d.dataDir != "" && isInside(root, d.dataDir) {
 			return fmt.Errorf("the directory is inside of the data directory %s, and would be lost with it", d.dataDir)
@@ -57,8 +56,8 @@ func openDirectory(ctx context.Context, c Config, opt Options) (Target, error) {
 		if err := cmp.Or(opt.Allowed.checkLinks(root), opt.Allowed.checkLinks(dir)); err != nil {
 			return err
 		}
-		if _, err := os.Stat(dir); opt.Create && errors.Is(err, fs.ErrNotExist) {
-			if err := os.MkdirAll(dir, 0o700); err != nil {
+		if _, err := d.fs.Stat(dir); opt.Create && errors.Is(err, fs.ErrNotExist) {
+			if err := d.fs.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
 			if err := fsys.SyncAncestors(d.fs, dir); err != nil {
@@ -110,7 +109,7 @@ func (d *directory) checkRoot() error {
 		return errors.New("the directory does not exist: create it, or mount its disk")
 	case err == nil && !info.IsDir():
 		return errors.New("it is a file, not a directory")
-	case err != nil || d.folder == "" || os.SameFile(info, d.opened):
+	case err != nil || d.folder == "" || fsys.SameFile(info, d.opened):
 		return err
 	}
 	if _, err = d.fs.Stat(d.path(d.folder)); errors.Is(err, fs.ErrNotExist) {
@@ -158,7 +157,7 @@ func (d *directory) makeFolder(folder string) error {
 	if err := d.makeFolder(path.Dir(folder)); err != nil {
 		return err
 	}
-	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := fsys.Mkdir(d.fs, dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return fsys.SyncDir(d.fs, filepath.Dir(dir))
@@ -299,7 +298,7 @@ func (d *directory) readFolder(prefix string, progress func() error) ([]fs.FileI
 	}
 	var entries []fs.FileInfo
 	for _, name := range names {
-		if info, err := os.Lstat(d.path(prefix + name)); err == nil {
+		if info, err := fsys.Lstat(d.fs, d.path(prefix+name)); err == nil {
 			entries = append(entries, info)
 		} else if !isMissing(err) {
 			return nil, err

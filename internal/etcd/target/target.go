@@ -64,6 +64,7 @@ type Options struct {
 }
 
 // Open returns the target that c describes. It reads credentials from the environment and from files.
+// A directory is on the file system that ctx carries.
 func Open(ctx context.Context, c Config, opt Options) (Target, error) {
 	if err := cmp.Or(c.Check(), opt.Allowed.Check(c)); err != nil {
 		return nil, err

@@ -21,9 +21,16 @@ type Files struct {
 }
 
 // Load reads the files. It is a [pki.Source].
-func (f Files) Load(usage x509.ExtKeyUsage) (c pki.Credentials, err error) {
+func (f Files) Load(usage x509.ExtKeyUsage) (pki.Credentials, error) {
+	return f.LoadWith(ReadKeyPair, usage)
+}
+
+// LoadWith is like [Files.Load], but reads the member's own certificate and key with readPair.
+func (f Files) LoadWith(
+	readPair func(cert, key string) (tls.Certificate, error), usage x509.ExtKeyUsage,
+) (c pki.Credentials, err error) {
 	cert, key := f.pair(usage)
-	if c.Certificate, err = ReadKeyPair(cert, key); err != nil {
+	if c.Certificate, err = readPair(cert, key); err != nil {
 		return c, fmt.Errorf("certificate %s with key %s: %w", cert, key, err)
 	}
 	if f.CA != "" {

@@ -34,13 +34,7 @@ func Private(fs FS) FS {
 
 type privateFS struct{ osFS }
 
-func (privateFS) Create(name string) (File, error) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	return osFile{f}, nil
-}
+func (privateFS) Create(name string) (File, error) { return CreateWithMode(OS, name, 0o600) }
 
 func (osFS) Open(name string) (File, error) { return open(name, os.O_RDONLY) }
 
@@ -118,8 +112,8 @@ func (l *osLock) Close() error {
 
 // CheckSpace returns an error that wraps ENOSPC if fewer than need bytes are free in
 // dir. It returns nil if the free space is unknown.
-func CheckSpace(dir string, need int64) error {
-	u, err := OS.Usage(dir)
+func CheckSpace(fs FS, dir string, need int64) error {
+	u, err := fs.Usage(dir)
 	if err != nil || u.Total == 0 || u.Free >= uint64(need) {
 		return nil
 	}

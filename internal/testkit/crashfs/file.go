@@ -140,10 +140,11 @@ type info struct {
 	size int64
 	mode fs.FileMode
 	mod  int64
+	node *node // identifies the file; see [fsys.SameFile]
 }
 
 func newInfo(name string, n *node) info {
-	i := info{name: name, size: int64(len(n.data)), mode: n.mode, mod: n.mod}
+	i := info{name: name, size: int64(len(n.data)), mode: n.mode, mod: n.mod, node: n}
 	if n.dir {
 		i.mode |= fs.ModeDir
 	}
@@ -155,4 +156,4 @@ func (i info) Size() int64        { return i.size }
 func (i info) Mode() fs.FileMode  { return i.mode }
 func (i info) ModTime() time.Time { return time.Unix(0, i.mod).UTC() }
 func (i info) IsDir() bool        { return i.mode.IsDir() }
-func (i info) Sys() any           { return nil }
+func (i info) Sys() any           { return i.node }

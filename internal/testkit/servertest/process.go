@@ -88,7 +88,7 @@ func (p *process) context() context.Context {
 		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return p.Dial(ctx, addr) },
 	})
 	return storehook.NewContext(ctx, storehook.Hooks{
-		Options: func(opt *kv.Options) { opt.FS, opt.MemTableBytes = p.disk.Pebble(), memTableBytes },
+		Options: func(opt *kv.Options) { opt.MemTableBytes = memTableBytes },
 		Machine: func(store *kv.Store) statemachine.Machine { return slowStore{store, p} },
 	})
 }

@@ -8,8 +8,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"os"
 	"slices"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Sorter sorts records by their keys, in bounded memory. It sorts as many as fit into memory, appends
@@ -20,8 +21,9 @@ type Sorter struct {
 
 	data    []byte // the keys and values of the current run
 	records []record
-	file    *os.File // nil before the first run is written
-	runEnds []int64  // offsets in file
+	file    fsys.File // nil before the first run is written
+	path    string    // of file
+	runEnds []int64   // offsets in file
 }
 
 // record locates a key in Sorter.data, and the value that follows the key.
@@ -50,7 +52,7 @@ func (s *Sorter) sort() {
 func (s *Sorter) writeRun() error {
 	err := s.Scratch.checkSpace()
 	if err == nil && s.file == nil {
-		s.file, err = os.CreateTemp(s.Scratch.Dir, "sorted-")
+		s.file, s.path, err = fsys.CreateTemp(s.Scratch.FS, s.Scratch.Dir, "sorted-")
 	}
 	if err != nil {
 		return err
@@ -67,9 +69,12 @@ func (s *Sorter) writeRun() error {
 	if err := errors.Join(w.Flush(), s.file.Sync()); err != nil {
 		return err
 	}
-	end, err := s.file.Seek(0, io.SeekCurrent)
-	s.runEnds, s.data, s.records = append(s.runEnds, end), s.data[:0], s.records[:0]
-	return err
+	info, err := s.file.Stat()
+	if err != nil {
+		return err
+	}
+	s.runEnds, s.data, s.records = append(s.runEnds, info.Size()), s.data[:0], s.records[:0]
+	return nil
 }
 
 // Drain visits all records in the order of their keys, until visit fails, and then empties the sorter.
@@ -132,7 +137,7 @@ func (s *Sorter) merge(ctx context.Context, visit func(key, value []byte) error)
 // Close drops all records, and deletes the file. The sorter can be used again.
 func (s *Sorter) Close() (err error) {
 	if s.file != nil {
-		err = errors.Join(s.file.Close(), os.Remove(s.file.Name()))
+		err = errors.Join(s.file.Close(), s.Scratch.FS.Remove(s.path))
 	}
 	*s = Sorter{Scratch: s.Scratch}
 	return err

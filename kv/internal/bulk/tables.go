@@ -13,11 +13,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Scratch is a directory for temporary files, on the file system of the database.
 type Scratch struct {
+	FS        fsys.FS
 	Dir       string
 	FileBytes int   // size of a table, and of the records that are sorted in memory
 	MinFree   int64 // with less free space, writing the next FileBytes fails with ENOSPC
@@ -25,7 +27,7 @@ type Scratch struct {
 
 // checkSpace keeps the disk from becoming completely full. Pebble ends the process if it can't write
 // its manifest, and a running member may share the disk.
-func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.Dir, s.MinFree) }
+func (s Scratch) checkSpace() error { return fsys.CheckSpace(s.FS, s.Dir, s.MinFree) }
 
 // Tables writes sorted records to tables, and adds these to a database.
 type Tables struct {
@@ -70,7 +72,7 @@ func (t *Tables) startTable(first []byte) error {
 		return err
 	}
 	path := filepath.Join(t.scratch.Dir, fmt.Sprint("table-", len(t.paths))) // Ingest has removed earlier ones
-	f, err := vfs.Default.Create(path, vfs.WriteCategoryUnspecified)
+	f, err := storefs.For(t.scratch.FS).Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}

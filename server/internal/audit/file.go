@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // Stdout is the file name that stands for standard output.
@@ -16,42 +18,65 @@ const Stdout = "-"
 var newline = []byte{'\n'}
 
 // Check returns an error if records can't be appended to the named file. It creates a missing file.
-func Check(name string) error {
+func Check(disk fsys.FS, name string) error {
 	if name == "" || name == Stdout {
 		return nil
 	}
-	if info, err := os.Stat(name); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
+	if info, err := disk.Stat(name); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
 		return nil // the pipe may have no reader yet, and closing it would give a reader EOF
 	}
-	f, err := openForAppend(name)
+	f, err := openForAppend(disk, name)
 	if err != nil {
 		return err
 	}
 	return f.Close()
 }
 
+// output is a file that is open for appending.
+type output interface {
+	io.WriteCloser
+	Stat() (fs.FileInfo, error)
+}
+
 // openForAppend opens or creates a file. It does not wait for the reader of a named pipe.
-func openForAppend(name string) (*os.File, error) {
-	return os.OpenFile(name, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o600)
+func openForAppend(disk fsys.FS, name string) (output, error) {
+	if disk == fsys.OS { // only the operating system has pipes, and appends atomically beside other writers
+		return os.OpenFile(name, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o600)
+	}
+	f, err := disk.OpenReadWrite(name)
+	return appender{f}, err
+}
+
+// appender writes at the end of a file that has no other writer.
+type appender struct{ fsys.File }
+
+// Write implements io.Writer.
+func (a appender) Write(b []byte) (int, error) {
+	info, err := a.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return a.WriteAt(b, info.Size())
 }
 
 // file appends lines to the file that has a given name at the time of the write. So the file may be
 // renamed, removed or truncated without a signal to this process.
 type file struct {
-	name    string   // empty for standard output
-	f       *os.File // nil: not open
+	disk    fsys.FS
+	name    string // empty for standard output
+	f       output // nil: not open
 	info    fs.FileInfo
 	midLine bool // the file ends with a part of a line
 }
 
-func newFile(name string) *file {
+func newFile(disk fsys.FS, name string) *file {
 	if name == Stdout {
 		return &file{f: os.Stdout}
 	}
 	if abs, err := filepath.Abs(name); err == nil {
 		name = abs
 	}
-	return &file{name: name}
+	return &file{disk: disk, name: name}
 }
 
 // Write appends whole lines. If it fails within a line, it removes that part from the file. Where that
@@ -76,14 +101,14 @@ func (w *file) open() error {
 	if w.name == "" {
 		return nil
 	}
-	if now, err := os.Stat(w.name); err == nil && w.f != nil && os.SameFile(now, w.info) {
+	if now, err := w.disk.Stat(w.name); err == nil && w.f != nil && fsys.SameFile(now, w.info) {
 		if now.Mode().IsRegular() && now.Size() == 0 {
 			w.midLine = false
 		}
 		return nil
 	}
 	_ = w.Close() // the errors of its writes were counted
-	f, err := openForAppend(w.name)
+	f, err := openForAppend(w.disk, w.name)
 	if err != nil {
 		return err
 	}
@@ -99,7 +124,7 @@ func (w *file) endsMidLine() bool {
 	if !w.info.Mode().IsRegular() || w.info.Size() == 0 {
 		return false
 	}
-	f, err := os.Open(w.name)
+	f, err := w.disk.Open(w.name)
 	if err != nil {
 		return false
 	}
@@ -115,12 +140,16 @@ func (w *file) removeLast(n int) bool {
 	if w.name == "" {
 		return false // standard output may not be open for appending, so the next write would leave a hole
 	}
-	end, err := w.f.Seek(0, io.SeekCurrent)
+	f, ok := w.f.(*os.File)
+	if !ok {
+		return false
+	}
+	end, err := f.Seek(0, io.SeekCurrent)
 	if err != nil {
 		return false
 	}
-	now, err := w.f.Stat()
-	return err == nil && now.Size() == end && w.f.Truncate(end-int64(n)) == nil
+	now, err := f.Stat()
+	return err == nil && now.Size() == end && f.Truncate(end-int64(n)) == nil
 }
 
 // Close closes the file, unless it is standard output.

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 func appendLines(t *testing.T, w *file, lines string) {
@@ -25,7 +27,7 @@ func wantContent(t *testing.T, name, want string) {
 }
 
 func tempFile(t *testing.T) *file {
-	w := newFile(filepath.Join(t.TempDir(), "audit.log"))
+	w := newFile(fsys.OS, filepath.Join(t.TempDir(), "audit.log"))
 	t.Cleanup(func() { w.Close() })
 	return w
 }
@@ -93,7 +95,7 @@ func TestReaderOfANamedPipeMayStartLater(t *testing.T) {
 	if err := syscall.Mkfifo(w.name, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Check(w.name); err != nil {
+	if err := Check(fsys.OS, w.name); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.Write([]byte("lost\n")); err == nil {

@@ -10,6 +10,7 @@ package audit
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -25,6 +26,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 const (
@@ -46,9 +48,10 @@ var errSlow = errors.New("records arrive faster than they are written")
 
 // Config configures a Log.
 type Config struct {
-	File    string // a path, or [Stdout]
-	NoReads bool   // reads are recorded only if the caller is refused
-	Node    string // the name of this member
+	File    string  // a path, or [Stdout]
+	FS      fsys.FS // holds File; nil: fsys.OS
+	NoReads bool    // reads are recorded only if the caller is refused
+	Node    string  // the name of this member
 	Logger  *slog.Logger
 	// Secrets are texts that must not get into the log, and that can't be recognised by their form.
 	Secrets []string
@@ -113,7 +116,7 @@ func New(cfg Config) *Log {
 	if cfg.File == "" {
 		return nil
 	}
-	return start(cfg, newFile(cfg.File))
+	return start(cfg, newFile(cmp.Or(cfg.FS, fsys.OS), cfg.File))
 }
 
 func start(cfg Config, out io.WriteCloser) *Log {

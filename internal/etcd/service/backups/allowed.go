@@ -6,13 +6,14 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/target"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // openTarget opens a target if this member's configuration allows it. The service must open targets in no
 // other way: the settings may have been accepted by another member, or before this member had its list.
 func (s *backups) openTarget(ctx context.Context, c target.Config, opt target.Options) (target.Target, error) {
 	opt.Allowed = s.allowed
-	return target.Open(ctx, c, opt)
+	return target.Open(fsys.NewContext(ctx, s.Files()), c, opt)
 }
 
 // whyNotAllowed returns a reason if this member's configuration doesn't allow the target c.

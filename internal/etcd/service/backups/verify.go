@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/journal"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // verifyUploaded verifies f, the full backup that was uploaded last. If it is damaged, another one is due.
@@ -91,9 +91,9 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 	if err != nil {
 		return archive.Verified{}, err
 	}
-	defer func() { _ = os.RemoveAll(scratch) }() // if this fails, the member removes scratch when it next starts
+	defer func() { _ = u.Files().RemoveAll(scratch) }() // if this fails, the member removes scratch when it next starts
 	opt := archive.ReadOptions{Progress: u.beginWork("restoring a backup to verify it")}
-	v, err := archive.Verify(ctx, u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
+	v, err := archive.Verify(fsys.NewContext(ctx, u.Files()), u.target, s, archive.Moment{Seq: at.Seq}, scratch, opt)
 	if err == nil && (v.Position != at || v.Hash.Sum != want) {
 		err = fmt.Errorf("%w: revision %d has the hash %08x when it is restored, but %08x in the cluster",
 			archive.ErrDamaged, v.Revision, v.Hash.Sum, want)

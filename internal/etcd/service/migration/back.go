@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 )
 
@@ -192,11 +192,12 @@ func (b *back) finish(ctx context.Context) (int64, error) {
 
 // verify compares the history, users, passwords and roles, by a snapshot of each cluster.
 func (b *back) verify(ctx context.Context) error {
-	dir, err := os.MkdirTemp("", "muster-migrate-back")
+	fs := fsys.FromContext(ctx)
+	dir, err := fsys.MkdirTemp(fs, "", "muster-migrate-back")
 	if err != nil {
 		return fmt.Errorf("%w; %w", err, errTempDir)
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer func() { _ = fs.RemoveAll(dir) }()
 	b.report("comparing snapshots of both sides in " + dir)
 	theirs, err := b.etcd.snapshot(ctx, dir, "etcd", func(string) {})
 	if err != nil {

@@ -3,7 +3,6 @@ package migration
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 // withSnapshot downloads a snapshot of etcd to a temporary file, passes the file to the
@@ -21,8 +21,8 @@ func (s *session) withSnapshot(ctx context.Context, use func(*etcdsnap.File) err
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
-	f, err := s.source.snapshot(ctx, dir, "etcd", s.report)
+	defer func() { _ = s.Files().RemoveAll(dir) }()
+	f, err := s.source.snapshot(fsys.NewContext(ctx, s.Files()), dir, "etcd", s.report)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -79,6 +78,7 @@ const keyFileName = "migration-keys"
 // keyFile holds the keys of this member. There is more than one only while new credentials are
 // about to replace the current ones. Its methods may be called concurrently.
 type keyFile struct {
+	fs   fsys.FS
 	path string
 
 	mu      sync.Mutex // held during a change
@@ -88,7 +88,7 @@ type keyFile struct {
 // read returns all keys. A file that can't be read counts as empty, because the other members
 // have copies.
 func (f *keyFile) read() (keys []secretKey) {
-	b, err := os.ReadFile(f.path)
+	b, err := fsys.ReadFile(f.fs, f.path)
 	if err != nil || json.Unmarshal(b, &keys) != nil {
 		return nil
 	}
@@ -145,18 +145,18 @@ func (f *keyFile) clear() error {
 func (f *keyFile) write(keys []secretKey) (err error) {
 	defer func() { f.removed = err == nil && len(keys) == 0 }()
 	temporary := f.path + ".tmp"
-	if err := os.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := f.fs.Remove(temporary); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if len(keys) > 0 {
-		return fsys.ReplaceFile(fsys.OS, f.path, temporary, func(file fsys.File) error {
+		return fsys.ReplaceFile(f.fs, f.path, temporary, func(file fsys.File) error {
 			return json.NewEncoder(file).Encode(keys)
 		})
 	}
-	if err := os.Remove(f.path); errors.Is(err, fs.ErrNotExist) {
+	if err := f.fs.Remove(f.path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	return fsys.SyncDir(fsys.OS, filepath.Dir(f.path))
+	return fsys.SyncDir(f.fs, filepath.Dir(f.path))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/etcd/migrationstate"
+	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
 var ours = cluster.ClusterID{1}
@@ -32,7 +33,7 @@ func TestOnlyItsKeyDecryptsCredentials(t *testing.T) {
 // A key arrives before the step that uses it, and that step may lose against another one.
 func TestKeyStaysWhileARecordMayReferToIt(t *testing.T) {
 	dir := t.TempDir()
-	f := &keyFile{path: filepath.Join(dir, keyFileName)}
+	f := &keyFile{fs: fsys.OS, path: filepath.Join(dir, keyFileName)}
 	keys := []secretKey{newSecretKey(ours, 1), newSecretKey(ours, 3), newSecretKey(ours, 3), newSecretKey(cluster.ClusterID{2}, 9)}
 	for _, k := range keys {
 		must(t, f.add(k))
@@ -63,7 +64,7 @@ func TestKeyStaysWhileARecordMayReferToIt(t *testing.T) {
 }
 
 func TestDamagedKeyFileIsReplaced(t *testing.T) {
-	f, k := &keyFile{path: filepath.Join(t.TempDir(), keyFileName)}, newSecretKey(ours, 1)
+	f, k := &keyFile{fs: fsys.OS, path: filepath.Join(t.TempDir(), keyFileName)}, newSecretKey(ours, 1)
 	for _, content := range []string{"", `[{"seq":1,"ke`, `[{"seq":1,"key":"AAAA"}]`} {
 		must(t, os.WriteFile(f.path, []byte(content), 0o600))
 		must(t, os.WriteFile(f.path+".tmp", []byte(content), 0o600))

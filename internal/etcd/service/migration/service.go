@@ -16,7 +16,7 @@ import (
 
 // Service returns the service that migrates data from etcd into the member's cluster.
 func Service(member *service.Member) service.Service {
-	m := &Migrator{Member: member, keys: keyFile{path: filepath.Join(member.DataDir, keyFileName)}}
+	m := &Migrator{Member: member, keys: keyFile{fs: member.Files(), path: filepath.Join(member.DataDir, keyFileName)}}
 	return service.Service{
 		Run:      m.keepKey,
 		Lead:     m.lead,

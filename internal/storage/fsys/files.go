@@ -1,0 +1,101 @@
+package fsys
+
+import (
+	"cmp"
+	"crypto/rand"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// The functions in this file do on any [FS] what their namesakes in package os do. Only [OS] has
+// permissions and symbolic links.
+
+// ReadFile returns the content of a file.
+func ReadFile(fsys FS, name string) ([]byte, error) {
+	f, err := fsys.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(f)
+}
+
+// CreateWithMode is like [FS.Create], but gives a new file the permissions perm.
+func CreateWithMode(fsys FS, name string, perm fs.FileMode) (File, error) {
+	if fsys != OS {
+		return fsys.Create(name)
+	}
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm)
+	if err != nil {
+		return nil, err
+	}
+	return osFile{f}, nil
+}
+
+// Mkdir creates a directory. It fails if the directory exists, or if its parent is missing.
+func Mkdir(fsys FS, name string, perm fs.FileMode) error {
+	if fsys == OS {
+		return os.Mkdir(name, perm)
+	}
+	if _, err := fsys.Stat(filepath.Dir(name)); err != nil {
+		return err
+	}
+	if _, err := fsys.Stat(name); err == nil {
+		return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrExist}
+	}
+	return fsys.MkdirAll(name, perm)
+}
+
+// MkdirTemp creates a private directory with a new name that begins with prefix, and returns its path.
+// An empty parent stands for [os.TempDir].
+func MkdirTemp(fsys FS, parent, prefix string) (string, error) {
+	if fsys == OS {
+		return os.MkdirTemp(parent, prefix)
+	}
+	name, err := tempName(fsys, parent, prefix)
+	if err != nil {
+		return "", err
+	}
+	return name, Mkdir(fsys, name, 0o700)
+}
+
+// CreateTemp is like [MkdirTemp] for a file, which it opens for reading and writing.
+func CreateTemp(fsys FS, parent, prefix string) (f File, name string, err error) {
+	if fsys == OS {
+		f, err := os.CreateTemp(parent, prefix)
+		if err != nil {
+			return nil, "", err
+		}
+		return osFile{f}, f.Name(), nil
+	}
+	if name, err = tempName(fsys, parent, prefix); err != nil {
+		return nil, "", err
+	}
+	f, err = fsys.Create(name)
+	return f, name, err
+}
+
+// tempName returns an unused path in parent. If parent is empty, it creates the default directory, which
+// a file system in memory lacks.
+func tempName(fsys FS, parent, prefix string) (name string, err error) {
+	if parent == "" {
+		err = fsys.MkdirAll(os.TempDir(), 0o700)
+	}
+	return filepath.Join(cmp.Or(parent, os.TempDir()), prefix+rand.Text()), err
+}
+
+// Lstat is like [FS.Stat], but describes a symbolic link and not the file that it leads to.
+func Lstat(fsys FS, name string) (fs.FileInfo, error) {
+	if fsys == OS {
+		return os.Lstat(name)
+	}
+	return fsys.Stat(name)
+}
+
+// SameFile reports whether a and b describe one file. Either may be nil. A file system other than [OS]
+// identifies a file by a pointer that the method Sys returns.
+func SameFile(a, b fs.FileInfo) bool {
+	return a != nil && b != nil && (os.SameFile(a, b) || a.Sys() != nil && a.Sys() == b.Sys())
+}
