@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/pki"
@@ -54,7 +53,7 @@ func (a *Authority) AddToken(ctx context.Context, token string) error {
 		if err != nil {
 			return false, err
 		}
-		return r.AddToken(t, origin, time.Now())
+		return r.AddToken(t, origin, a.keyring.Clock.Now())
 	})
 }
 

@@ -35,7 +35,7 @@ func (a *Authority) For(c Caller) *Authority { return &Authority{a.node, a.keyri
 func (a *Authority) origin(r *trust.Record) (pki.Origin, error) {
 	switch c, own := a.caller, a.keyring.Own().ID(); {
 	case c.Certificate != nil:
-		return r.OriginOfCertificate(c.Certificate, own, time.Now())
+		return r.OriginOfCertificate(c.Certificate, own, a.keyring.Clock.Now())
 	case c.TokenID != "":
 		return r.OriginOfToken(c.TokenID, own)
 	case c.User != "":
@@ -67,7 +67,7 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 		if err != nil {
 			return nil, err
 		}
-		return r.Issue(user, key, ttl, origin, time.Now())
+		return r.Issue(user, key, ttl, origin, a.keyring.Clock.Now())
 	})
 }
 
@@ -75,7 +75,7 @@ func (a *Authority) Issue(ctx context.Context, user string, key crypto.PublicKey
 // authority signs it. It takes the place of old in the list, and is revoked together with old.
 // Renew is refused unless old is a valid client certificate of the cluster.
 func (a *Authority) Renew(ctx context.Context, old *x509.Certificate) ([]byte, error) {
-	return a.sign(ctx, func(r *trust.Record) ([]byte, error) { return r.Renew(old, time.Now()) })
+	return a.sign(ctx, func(r *trust.Record) ([]byte, error) { return r.Renew(old, a.keyring.Clock.Now()) })
 }
 
 // sign returns the result of sign once the cluster has listed it.
@@ -102,7 +102,7 @@ func (a *Authority) Certificates() pki.Certificates { return a.keyring.Certifica
 // is running. A member that is down can't return with that release.
 func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.CertificateInfo, error) {
 	return a.revoke(ctx, cert.SerialNumber, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
-		return r.Revoke(cert, time.Now())
+		return r.Revoke(cert, a.keyring.Clock.Now())
 	})
 }
 
@@ -110,7 +110,7 @@ func (a *Authority) Revoke(ctx context.Context, cert *x509.Certificate) (pki.Cer
 // listed, the number may be mistyped, and RevokeSerial is refused unless unlisted is true.
 func (a *Authority) RevokeSerial(ctx context.Context, serial *big.Int, unlisted bool) (pki.CertificateInfo, error) {
 	return a.revoke(ctx, serial, func(r *trust.Record) (pki.CertificateInfo, bool, error) {
-		return r.RevokeSerial(serial, unlisted, time.Now())
+		return r.RevokeSerial(serial, unlisted, a.keyring.Clock.Now())
 	})
 }
 

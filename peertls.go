@@ -4,8 +4,8 @@ import (
 	"crypto/x509"
 	"fmt"
 	"strings"
-	"time"
 
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/node"
@@ -130,13 +130,14 @@ func (p PeerTLS) faults(fault func(string, ...any)) {
 }
 
 // load returns the credentials that p configures, or nil without TLS.
-func (p PeerTLS) load() (*certs.Port, error) {
+func (p PeerTLS) load(wall clock.Clock) (*certs.Port, error) {
 	if !p.on() {
 		return nil, nil
 	}
 	port := p.port()
+	port.Clock = wall
 	if p.Auto {
-		cert, err := certs.SelfSigned(nil, time.Now(), time.Now().AddDate(10, 0, 0))
+		cert, err := certs.SelfSigned(nil, wall.Now(), wall.Now().AddDate(10, 0, 0))
 		if err != nil {
 			return nil, fmt.Errorf("make a certificate for peers: %w", err)
 		}

@@ -78,6 +78,7 @@ func (s *starting) repairAndStart(ctx context.Context, nc node.Config, report fu
 		Listeners: nc.Listeners,
 		Discovery: nc.Discovery,
 		Report:    report,
+		Clock:     nc.Clock,
 	})
 	if err != nil {
 		return nil, err

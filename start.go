@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -54,12 +55,12 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	peerPort, err := cfg.PeerTLS.load()
+	peerPort, err := cfg.PeerTLS.load(clock.FromContext(ctx))
 	if err != nil {
 		return nil, err
 	}
 	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
-	s.peerPort = peerPort
+	s.peerPort, s.clock = peerPort, clock.FromContext(ctx)
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -86,6 +87,7 @@ type starting struct {
 	cfg     Config
 	machine statemachine.Machine
 	fs      fsys.FS
+	clock   clock.Clock
 	room    *diskio.Room
 	disk    *repair.Disk
 	state   member.State // as the data directory had it before any repair
@@ -205,7 +207,7 @@ func (s *starting) nodeConfig() node.Config {
 		Network:      cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
 		DiskSpace: diskSpace(cfg, dir), Room: s.room,
 		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
-		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval,
+		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval, Clock: s.clock,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },
 		AnswerError:  func(from cluster.NodeID, text string) error { return &AnswerError{from, text} },
 	}

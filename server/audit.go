@@ -46,7 +46,7 @@ func (s *Server) newAudit() *audit.Log {
 		FS: s.services.FS, File: s.cfg.Audit.File, NoReads: s.cfg.Audit.NoReads, Node: s.node.Status().Self.Name, Logger: s.log,
 		User:   func(ctx context.Context) string { return s.api.User(ctx) }, // s.api is set later
 		Exempt: s.custom.hasMethod, HTTPContext: func(r *http.Request) context.Context { return s.api.HTTPContext(r) },
-		Secrets: s.cfg.secrets(),
+		Secrets: s.cfg.secrets(), Clock: s.services.Clock,
 	})
 }
 

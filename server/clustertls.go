@@ -89,7 +89,7 @@ func (s *Server) newGate() *gate.Gate {
 	if !s.cfg.clusterTLS() {
 		return nil
 	}
-	return &gate.Gate{Trusts: s.authority.Trusts, Revocations: s.authority, Users: s.api, Gateway: s.gateway}
+	return &gate.Gate{Trusts: s.authority.Trusts, Revocations: s.authority, Users: s.api, Gateway: s.gateway, Clock: s.services.Clock}
 }
 
 // relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx.

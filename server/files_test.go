@@ -57,7 +57,7 @@ func TestBackupsAreOnTheFileSystemOfTheContext(t *testing.T) {
 		}
 		eventually.True(t, "a full backup is verified", func() bool {
 			st, err := client.Status(t.Context())
-			return err == nil && st.Verified != nil
+			return err == nil && st.LastFull != nil
 		})
 		revision, last := putVersion(t, h, "wanted"), putVersion(t, h, "later")
 		eventually.True(t, "the changes are shipped", func() bool {

@@ -47,7 +47,7 @@ func (n instrumentedNode) Commit(ctx context.Context, command []byte) (uint64, e
 
 func (n instrumentedNode) stamp(command []byte) []byte {
 	if j := n.services.Store.Journal(); j.State().On {
-		return j.Stamp(command, time.Now().UnixNano())
+		return j.Stamp(command, n.services.Clock.Now().UnixNano())
 	}
 	return command
 }

@@ -8,10 +8,10 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -162,9 +162,10 @@ func (c *Config) enableTLS(
 	ctx context.Context, authority *muster.Authority, clients, metrics []*endpoint, advertised string,
 	refused func(net.Addr, error),
 ) error {
+	wall := clock.FromContext(ctx)
 	if c.TLS.Auto {
 		names := append(hosts(clients, advertised), c.TLS.Names...)
-		if err := c.TLS.useAutoTLS(fsys.FromContext(ctx), c.Node.DataDir, names, time.Now()); err != nil {
+		if err := c.TLS.useAutoTLS(fsys.FromContext(ctx), c.Node.DataDir, names, wall.Now()); err != nil {
 			return err
 		}
 	}
@@ -177,6 +178,7 @@ func (c *Config) enableTLS(
 			return settings.forClusterServer(authority, hello)
 		}
 	}
+	config = withClock(config, wall)
 	for _, e := range slices.Concat(clients, metrics) {
 		if e.plainToo {
 			e.Listener = listener.WithOptionalTLS(e.Listener, config)
@@ -185,6 +187,20 @@ func (c *Config) enableTLS(
 		}
 	}
 	return nil
+}
+
+// configFunc returns the configuration for one handshake.
+type configFunc = func(*tls.ClientHelloInfo) (*tls.Config, error)
+
+// withClock returns a function like config, whose handshakes check the certificates of clients by the clock wall.
+func withClock(config configFunc, wall clock.Clock) configFunc {
+	return func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		c, err := config(hello)
+		if err == nil {
+			c.Time = wall.Now
+		}
+		return c, err
+	}
 }
 
 // hosts returns the host names and IP addresses that clients may use for this server.

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
@@ -175,7 +176,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 }
 
 // newServer returns a server that isn't running yet. tracer is nil if tracing is off. The server
-// uses the file system and the network that ctx carries.
+// uses the file system, the network and the clock that ctx carries.
 func newServer(
 	ctx context.Context, cfg Config, node member, store *kv.Store, cb *callbacks,
 	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer,
@@ -195,7 +196,7 @@ func newServer(
 	}
 	s.stopping, s.stopRequests = context.WithCancel(context.Background())
 	s.services = &service.Member{
-		Store: store, DataDir: cfg.Node.DataDir, FS: fsys.FromContext(ctx), Log: log,
+		Store: store, DataDir: cfg.Node.DataDir, FS: fsys.FromContext(ctx), Clock: clock.FromContext(ctx), Log: log,
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(),
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
@@ -207,6 +208,9 @@ func newServer(
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
 	leases := lessor.NewKeeper(lessor.Config{Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log})
+	if auth.JWT != nil {
+		auth.JWT.Clock = s.services.Clock
+	}
 	auth.MayHashTokens = tokenhash.NewSurvey(s.node).AllAccept
 	api := etcdapi.Config{
 		Node: s.node, Store: reads, Size: store.Size,

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -152,7 +151,7 @@ func (n *Node) RevokeAnonymous(ctx context.Context, open func(address string) bo
 	// would ignore it, and watchRevocations requires the feature afterwards.
 	var certificates, tokens []string
 	err := n.EditKeyring(ctx, "", func(r *trust.Record) (bool, error) {
-		certificates, tokens = r.RevokeAnonymous(closed, time.Now()) // this member has caught up by now
+		certificates, tokens = r.RevokeAnonymous(closed, n.cfg.Clock.Now()) // this member has caught up by now
 		return len(certificates)+len(tokens) > 0, nil
 	})
 	if err == nil && len(certificates)+len(tokens) > 0 {

@@ -160,7 +160,7 @@ func (n *Node) Remove(ctx context.Context, id cluster.NodeID, belowFloor bool) e
 
 // Announce registers a member whose node will join later; see muster.Node.Announce.
 func (n *Node) Announce(ctx context.Context, peerURLs []string, learner bool) (cluster.Announced, error) {
-	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: time.Now().UnixMilli()}
+	a := cluster.Announced{ID: newID(), PeerURLs: peerURLs, Learner: learner, At: n.cfg.Clock.Now().UnixMilli()}
 	index, err := n.changeMember(ctx, wire.Step{Op: wire.OpAnnounce, Member: cluster.Member{ID: a.ID}, Announced: &a})
 	a.Index = index
 	return a, err

@@ -67,9 +67,9 @@ func (n *Node) compareClock(p transport.PeerStatus) {
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, member.CallTimeout)
 	defer cancel()
-	asked := time.Now()
+	asked := n.cfg.Clock.Now()
 	_, hello, err := n.tr.Call(ctx, p.Addr, p.ID, wire.Request{Probe: &wire.Probe{}})
-	answered := time.Now()
+	answered := n.cfg.Clock.Now()
 	if err != nil || hello.Now == 0 {
 		return
 	}
@@ -78,5 +78,5 @@ func (n *Node) compareClock(p transport.PeerStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// The peer has rounded its time down to a millisecond.
-	c.last[p.ID] = skew{least: there.Sub(answered), most: there.Sub(asked) + time.Millisecond, at: answered}
+	c.last[p.ID] = skew{least: there.Sub(answered), most: there.Sub(asked) + time.Millisecond, at: time.Now()}
 }

@@ -17,7 +17,7 @@ type handler Node
 // Hello implements transport.Handler.
 func (x *handler) Hello() wire.Hello {
 	h := x.live.view.Load().Hello()
-	h.Now, h.Age = time.Now().UnixMilli(), (*Node)(x).age().Milliseconds()
+	h.Now, h.Age = x.cfg.Clock.Now().UnixMilli(), (*Node)(x).age().Milliseconds()
 	return h
 }
 

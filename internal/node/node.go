@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
@@ -54,6 +55,7 @@ type Config struct {
 	OnEvent         func(event.Event) // called for each event, one after another; may be nil
 
 	OnRoundTrip func(to cluster.NodeID, took time.Duration) // see transport.Config.RoundTrip
+	Clock       clock.Clock                                 // the wall clock
 	Timeline    *timeline.Timeline                          // receives the times of writes and applies, for traces; may be nil
 
 	// Answer handles the requests that other members send with Ask. If it is nil, the

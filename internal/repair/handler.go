@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"sync/atomic"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -23,7 +22,7 @@ type handler struct {
 // Hello implements transport.Handler.
 func (h *handler) Hello() wire.Hello {
 	hello := h.view.Load().Hello()
-	hello.Now = time.Now().UnixMilli()
+	hello.Now = h.remote.cfg.Clock.Now().UnixMilli()
 	return hello
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/discovery"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
@@ -41,6 +42,7 @@ type Peers struct {
 	Keyring   *trust.Keyring // nil without a token
 	Listeners []net.Listener // at least one; closed by FromPeers
 	Discovery []discovery.Provider
+	Clock     clock.Clock
 	Report    func(event.Reason) // called with what the repair waits for
 }
 

@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that know nothing of muster.
-	small = "internal/address internal/textfile internal/timeline internal/wait "
+	small = "internal/address internal/clock internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// formats are the files and requests that kv and the server both read.
@@ -28,6 +28,7 @@ var allowed = map[string]string{
 	"event":             "cluster",
 	"discovery":         small,
 	"internal/address":  "",
+	"internal/clock":    "",
 	"internal/textfile": "",
 	"internal/timeline": "",
 	"internal/wait":     "",

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/statemachine"
@@ -88,7 +89,8 @@ type Member struct {
 	Node            Node
 	Store           *kv.Store
 	DataDir         string
-	FS              fsys.FS // holds DataDir and the other files of services; nil: fsys.OS
+	FS              fsys.FS     // holds DataDir and the other files of services; nil: fsys.OS
+	Clock           clock.Clock // the wall clock
 	Log             *slog.Logger
 	RequestTimeout  time.Duration
 	ElectionTimeout time.Duration

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/pki"
 )
 
@@ -21,6 +22,8 @@ type Port struct {
 	Source pki.Source // nil: Files is the source
 	Files  Files
 	Name   string // identifies the own certificate in messages; may be empty
+
+	Clock clock.Clock // decides whether the certificate of the other side is valid
 
 	// Mutual requires diallers to show a certificate. The source must then have roots.
 	Mutual bool
@@ -95,6 +98,7 @@ func (h *Handshake) validate() (err error) {
 func (h *Handshake) ServerConfig(minVersion uint16) *tls.Config {
 	// A resumed session would not be checked against the current credentials.
 	c := &tls.Config{MinVersion: minVersion, Certificates: []tls.Certificate{h.Certificate}, SessionTicketsDisabled: true}
+	c.Time = h.Clock.Now
 	if h.Mutual {
 		c.ClientAuth, c.ClientCAs, c.VerifyConnection = tls.RequireAndVerifyClientCert, h.Roots, h.checkAllowed
 	}
@@ -122,7 +126,8 @@ func (h *Handshake) ClientConfig(minVersion uint16, host string) *tls.Config {
 // verifyServer verifies the certificate of the acceptor. Package tls has made sure that
 // there is one.
 func (h *Handshake) verifyServer(s tls.ConnectionState, host string) error {
-	opt := x509.VerifyOptions{Roots: h.Roots, Intermediates: x509.NewCertPool()} // the default usage is ServerAuth
+	// The default usage is ServerAuth.
+	opt := x509.VerifyOptions{Roots: h.Roots, Intermediates: x509.NewCertPool(), CurrentTime: h.Clock.Now()}
 	for _, cert := range s.PeerCertificates[1:] {
 		opt.Intermediates.AddCert(cert)
 	}

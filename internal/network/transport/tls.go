@@ -152,8 +152,8 @@ func (c *tlsConn) explain(err error) error {
 	case errors.As(err, new(*certs.ForbiddenError)):
 		c.refuse(nil)
 		return ownRefusal(wire.RefusedTLSCertificate, err.Error())
-	case errors.As(err, &invalid):
-		code, reason := explainCertificate(invalid, time.Now())
+	case errors.As(err, &invalid): // c.own is set before a certificate is verified
+		code, reason := explainCertificate(invalid, c.own.Clock.Now())
 		c.refuse(nil)
 		return ownRefusal(code, reason)
 	case errors.As(err, &op) && op.Op == "remote error":
@@ -231,7 +231,7 @@ func (c *tlsConn) explainAlert(alert, err error) error {
 		return err
 	}
 	leaf, own := c.own.Certificate.Leaf, c.own.Name
-	code, reason := checkTime(leaf, time.Now())
+	code, reason := checkTime(leaf, c.own.Clock.Now())
 	switch {
 	case code != "":
 		reason = fmt.Sprintf("this node's own certificate, %s, %s", own, reason)

@@ -62,7 +62,7 @@ func (t *Transport) withoutTLS() (Network, *certs.Port) {
 // issuerHandshake returns this node's credentials for the issuer with the given ID.
 func (t *Transport) issuerHandshake(id string) (*certs.Handshake, error) {
 	source := t.cfg.Keyring.NodeSource(id, t.cfg.Handler.Hello().Self.Incarnation)
-	return certs.Port{Source: source, Mutual: true}.Load(x509.ExtKeyUsageServerAuth)
+	return certs.Port{Source: source, Mutual: true, Clock: t.cfg.Keyring.Clock}.Load(x509.ExtKeyUsageServerAuth)
 }
 
 // dialWithToken dials addr and returns after the handshake.

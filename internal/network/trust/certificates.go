@@ -285,7 +285,7 @@ func (k *Keyring) HasRevoked() bool { return k.current.Load().hasRevoked }
 
 // Certificates returns the client certificates that have not expired.
 func (k *Keyring) Certificates() pki.Certificates {
-	r, now := k.current.Load().record, time.Now()
+	r, now := k.current.Load().record, k.Clock.Now()
 	out := pki.Certificates{Certificates: []pki.CertificateInfo{}}
 	out.Incomplete = !r.OnlyListed && slices.ContainsFunc(r.Authorities, func(a authority) bool { return !a.Listed })
 	for _, c := range r.Certificates {
@@ -312,14 +312,14 @@ func (k *Keyring) Revoked(leaf *x509.Certificate) (revoked, certain bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.noticed[f] && len(c.noticed) < maxCertificates {
-		c.noticed[f] = k.trySubmit(func(r *Record) (bool, error) { return r.list(leaf), nil })
+		c.noticed[f] = k.trySubmit(func(r *Record) (bool, error) { return r.list(leaf, k.Clock.Now()), nil })
 	}
 	return false, true
 }
 
 // list adds a certificate that release 0.3.0 has issued to the list.
-func (r *Record) list(leaf *x509.Certificate) (changed bool) {
-	if r.OnlyListed || r.certificate(serialOf(leaf.SerialNumber)) != nil || time.Now().After(leaf.NotAfter) {
+func (r *Record) list(leaf *x509.Certificate, now time.Time) (changed bool) {
+	if r.OnlyListed || r.certificate(serialOf(leaf.SerialNumber)) != nil || now.After(leaf.NotAfter) {
 		return false
 	}
 	authorityID := r.signerOf(leaf)

@@ -92,7 +92,7 @@ func TestUnlistedCertificatesCanBeRevoked(t *testing.T) {
 		t.Errorf("after the revocation: %v, %+v", err, r.Certificates)
 	}
 	r.RevokeAll()
-	if r.list(other) || !r.revokes(bySerial) || !r.revokes(other) || r.revokes(leafOf(r.Issue("ann", clientKey, time.Hour, pki.Origin{}, now))) {
+	if r.list(other, time.Now()) || !r.revokes(bySerial) || !r.revokes(other) || r.revokes(leafOf(r.Issue("ann", clientKey, time.Hour, pki.Origin{}, now))) {
 		t.Errorf("after all were revoked: %+v", r.Certificates)
 	}
 }

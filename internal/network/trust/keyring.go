@@ -11,11 +11,15 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/pki"
 )
 
 // Keyring holds the secrets of one node. Its methods may be called concurrently.
 type Keyring struct {
+	// Clock decides when tokens and certificates are valid. It must be set before the keyring is used.
+	Clock clock.Clock
+
 	own Token
 	ttl time.Duration // of the node's own certificates
 
@@ -147,7 +151,7 @@ func (k *Keyring) First() string {
 	key := make(secret, 32)
 	_, _ = rand.Read(key) // never fails
 	// The other founders must be able to open the record even if the token has just expired.
-	return newRecord(k.own, time.Now()).seal(key, startOfTime)
+	return newRecord(k.own, k.Clock.Now()).seal(key, startOfTime)
 }
 
 // Edit calls edit with a copy of the record, which must exist. It returns the sealed result and
@@ -156,11 +160,11 @@ func (k *Keyring) Edit(edit func(*Record) (changed bool, err error)) (sealed str
 	c := k.current.Load()
 	r := new(*c.record)
 	r.Authorities, r.Tokens, r.Certificates = slices.Clone(r.Authorities), slices.Clone(r.Tokens), slices.Clone(r.Certificates)
-	r.dropExpired(time.Now())
+	r.dropExpired(k.Clock.Now())
 	if changed, err := edit(r); !changed || err != nil {
 		return "", 0, err
 	}
-	return r.seal(c.stored.Key, time.Now()), c.stored.Version + 1, nil
+	return r.seal(c.stored.Key, k.Clock.Now()), c.stored.Version + 1, nil
 }
 
 // SetExclusive makes the node refuse, from now on, all connections that use neither a token nor an authority.
@@ -196,7 +200,7 @@ func (k *Keyring) Verdict(id string) Verdict {
 // verdict is like Verdict for the keys c. If trustOwn is set, the node's own token is valid even
 // if the record lacks it.
 func (k *Keyring) verdict(c *keys, id string, trustOwn bool) Verdict {
-	now := time.Now()
+	now := k.Clock.Now()
 	if k.revoked.Load() && id == k.own.ID() {
 		return Revoked
 	}
@@ -247,7 +251,7 @@ type issueFunc func(now time.Time) (tls.Certificate, error)
 // certificate returns the cached certificate for an issuer and a subject. It calls issue if no
 // certificate is cached, if a third of the cached one's lifetime has passed, or if the clock was set back.
 func (k *Keyring) certificate(c *keys, issuerID, subject string, issue issueFunc) (tls.Certificate, error) {
-	now := time.Now().Round(0) // certificates expire by the wall clock, which also runs while a machine sleeps
+	now := k.Clock.Now().Round(0) // certificates expire by the wall clock, which also runs while a machine sleeps
 	key := [2]string{issuerID, subject}
 	c.mu.Lock()
 	defer c.mu.Unlock()

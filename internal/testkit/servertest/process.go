@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/etcd/storehook"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -83,6 +84,7 @@ func (p *process) run() {
 // context returns a context through which a server or a command gets the machine of this process.
 func (p *process) context() context.Context {
 	ctx := fsys.NewContext(p.ctx, mounts{p})
+	ctx = clock.NewContext(ctx, func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) })
 	ctx = address.WithNetwork(ctx, address.Network{
 		Listen: p.Listen,
 		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return p.Dial(ctx, addr) },

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/storage/fsys"
@@ -53,6 +54,7 @@ type Config struct {
 	NoReads bool    // reads are recorded only if the caller is refused
 	Node    string  // the name of this member
 	Logger  *slog.Logger
+	Clock   clock.Clock // for the times in records
 	// Secrets are texts that must not get into the log, and that can't be recognised by their form.
 	Secrets []string
 

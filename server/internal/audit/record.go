@@ -34,7 +34,7 @@ var records = sync.Pool{New: func() any { return new(record) }}
 // begin returns a record with the fields that all records have. The caller must release it.
 func (l *Log) begin(action string, limit int) *record {
 	r := records.Get().(*record)
-	*r = record{b: append(r.b[:0], '{'), time: time.Now(), limit: limit, secrets: l.cfg.Secrets}
+	*r = record{b: append(r.b[:0], '{'), time: l.cfg.Clock.Now(), limit: limit, secrets: l.cfg.Secrets}
 	r.timestamp("time", r.time)
 	r.verbatim("node", l.cfg.Node)
 	r.text("action", action)

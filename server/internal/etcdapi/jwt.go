@@ -13,6 +13,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/kv"
 )
@@ -21,6 +22,8 @@ import (
 // users and roles. All members need the same keys. A change of users or roles
 // invalidates all tokens. A JWT is immutable.
 type JWT struct {
+	Clock clock.Clock // decides when tokens expire
+
 	method  jwt.SigningMethod
 	signing any // nil if this member only verifies tokens
 	verify  any
@@ -153,7 +156,7 @@ func (j *JWT) sign(c kv.Caller) (string, error) {
 		return "", errVerifyOnly
 	}
 	return jwt.NewWithClaims(j.method, jwt.MapClaims{
-		"username": c.Name, "revision": c.Revision, "exp": time.Now().Add(j.ttl).Unix(),
+		"username": c.Name, "revision": c.Revision, "exp": j.Clock.Now().Add(j.ttl).Unix(),
 	}).SignedString(j.signing)
 }
 
@@ -162,7 +165,7 @@ func (j *JWT) sign(c kv.Caller) (string, error) {
 func (j *JWT) caller(text string) (kv.Caller, error) {
 	claims := jwt.MapClaims{}
 	key := func(*jwt.Token) (any, error) { return j.verify, nil }
-	_, err := jwt.ParseWithClaims(text, claims, key, jwt.WithValidMethods([]string{j.method.Alg()}))
+	_, err := jwt.ParseWithClaims(text, claims, key, jwt.WithValidMethods([]string{j.method.Alg()}), jwt.WithTimeFunc(j.Clock.Now))
 	name, named := claims["username"].(string)
 	revision, dated := claims["revision"].(float64)
 	if err != nil || !named || !dated || revision < 0 {

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/server/internal/budget"
 	"github.com/musterhq/muster/server/internal/gateway"
@@ -71,6 +72,7 @@ type Gate struct {
 	Revocations Revocations
 	Users       Users
 	Gateway     *gateway.Gateway
+	Clock       clock.Clock // decides when certificates expire
 
 	conns  sync.Map                  // from budget.Conn to *admitted
 	synced atomic.Pointer[time.Time] // when syncIfStale has begun its last successful wait
@@ -109,7 +111,7 @@ func (g *Gate) checkChains(chains [][]*x509.Certificate) error {
 	if !slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool { return g.Trusts(chain[len(chain)-1]) }) {
 		return errDistrusted
 	}
-	if time.Now().After(chains[0][0].NotAfter) {
+	if g.Clock.Now().After(chains[0][0].NotAfter) {
 		return errExpired
 	}
 	return nil

@@ -41,7 +41,7 @@ func (a *assigner) step(ctx context.Context, st *state) error {
 	if st.Owner != ownerOf(members) {
 		return a.update(ctx, func(e *edit) error {
 			if e.Epoch == st.Epoch {
-				e.startSeries(newSeriesName(members), members)
+				e.startSeries(newSeriesName(members), members, a.Clock.Now())
 			}
 			return nil
 		})

@@ -81,7 +81,7 @@ func (s *backups) serveSet(ctx context.Context, r *http.Request) (any, error) {
 		changed.Warnings = append(changed.Warnings, notShared)
 	}
 	return changed, s.update(ctx, func(e *edit) error {
-		e.set(p.Settings, series, members)
+		e.set(p.Settings, series, members, s.Clock.Now())
 		e.Configured = false
 		for id, marker := range markers {
 			e.setMarker(id, marker)
@@ -99,12 +99,12 @@ func refuseUnlessOneWrites(probes []probe) error {
 }
 
 // set switches backups on with the given settings.
-func (r *record) set(settings Settings, series string, members *cluster.Status) {
+func (r *record) set(settings Settings, series string, members *cluster.Status, now time.Time) {
 	if series != r.Series || settings.Location != r.Settings.Location || settings.Endpoint != r.Settings.Endpoint {
-		r.startSeries(series, members)
+		r.startSeries(series, members, now)
 	}
 	if !r.On || r.Settings.MaxLoss == MaxLossOff && settings.MaxLoss != MaxLossOff {
-		r.Since = time.Now()
+		r.Since = now
 	}
 	// After a change of the keys, a full backup makes the new keys sufficient for a restore.
 	r.FullDue = r.FullDue || !r.On || !slices.Equal(settings.Recipients, r.Settings.Recipients)
@@ -169,7 +169,7 @@ func (s *backups) tryConfiguration(ctx context.Context, settings Settings) error
 		if e.Owner != ownerOf(members) {
 			series = newSeriesName(members)
 		}
-		e.set(p.Settings, series, members)
+		e.set(p.Settings, series, members, s.Clock.Now())
 		e.Configuration, e.Configured = sum, true
 		return nil
 	})

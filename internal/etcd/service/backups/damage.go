@@ -104,7 +104,7 @@ func lastReached(s *archive.Series, seq uint64) uint64 {
 
 // findMissing returns reports of files that should be in the series. st is the record from before the listing.
 func (u *uploader) findMissing(st *state, series *archive.Series) (found []damage) {
-	now, listed := time.Now(), filesByName(series)
+	now, listed := u.Clock.Now(), filesByName(series)
 	expected := slices.Collect(maps.Keys(u.files))
 	if st.Verified != nil && !st.FullDue && st.Uploaded == nil && u.files[st.Verified.Name] == nil {
 		expected = append(expected, st.Verified.Name)

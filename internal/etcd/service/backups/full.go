@@ -26,7 +26,7 @@ func (u *uploader) takeFull(ctx context.Context) error {
 	}
 	var taken full
 	err := u.view(ctx, u.journal.ViewForScan, func(ctx context.Context, v journal.View, r *record) error {
-		now := time.Now()
+		began, now := time.Now(), u.Clock.Now()
 		u.shipNow.Store(true)
 		st, err := v.State()
 		if err != nil {
@@ -38,12 +38,12 @@ func (u *uploader) takeFull(ctx context.Context) error {
 			WriteOptions: u.writeOptions(), Time: now, SizeHint: u.Store.Used(),
 			Progress: u.beginWork("uploading a full backup"),
 			Confirm: func(s archive.Summary) (err error) {
-				taken.Agreed, err = others.confirm(s.Hash, max(time.Since(now), u.RequestTimeout))
+				taken.Agreed, err = others.confirm(s.Hash, max(time.Since(began), u.RequestTimeout))
 				return err
 			},
 		})
 		taken.Full = Full{Name: file.Name, Time: file.Time, Revision: file.Revision, Bytes: file.Size, Member: u.self.Name}
-		taken.Position, taken.Summary, taken.Job, taken.Took = file.To, summary, r.NowJob.Requested, time.Since(now)
+		taken.Position, taken.Summary, taken.Job, taken.Took = file.To, summary, r.NowJob.Requested, time.Since(began)
 		return err
 	})
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/etcd/journal"
@@ -57,7 +56,7 @@ func (s *backups) whyDrop(st *state, j *journal.State) string {
 	if limit := st.policy.MaxPending; j.OwnBytes > limit || holdsHistory && j.Bytes > limit {
 		return fmt.Sprintf("more than %d bytes were waiting for the target", limit)
 	}
-	if !holdsHistory || !st.shippingIsLate(time.Now()) {
+	if !holdsHistory || !st.shippingIsLate(s.Clock.Now()) {
 		return ""
 	}
 	switch d := s.disk(); {

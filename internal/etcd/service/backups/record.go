@@ -147,8 +147,8 @@ func (r *record) nextFull(every time.Duration, now time.Time) time.Time {
 }
 
 // startSeries switches to the series with the given name, and discards the progress.
-func (r *record) startSeries(name string, st *cluster.Status) {
-	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), time.Now(), progress{}
+func (r *record) startSeries(name string, st *cluster.Status, now time.Time) {
+	r.Series, r.Owner, r.Since, r.progress = name, ownerOf(st), now, progress{}
 	r.Epoch++
 }
 

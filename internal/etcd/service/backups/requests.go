@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -83,7 +82,7 @@ func (s *backups) respond(ctx context.Context, _ cluster.NodeID, encoded []byte)
 	case req.Flush:
 		s.flush(ctx)
 	case req.Clock:
-		resp = time.Now()
+		resp = s.Clock.Now()
 	case req.List:
 		err = s.withTarget(ctx, func(t target.Target, name string) error {
 			series, err := archive.ReadSeries(ctx, t, name)

@@ -34,7 +34,7 @@ func (u *uploader) scrubInterval() time.Duration {
 // scrub looks for missing and damaged files. It reads all new and rewritten files, and some of the unchanged
 // ones. If all is set, it reads every file. It returns the listing that it has checked.
 func (u *uploader) scrub(ctx context.Context, all bool) (*archive.Series, error) {
-	before, began := u.current(), time.Now()
+	before, began := u.current(), u.Clock.Now()
 	series, err := u.listExpecting(ctx, func(s *archive.Series) bool { return len(u.findMissing(before, s)) == 0 })
 	if err != nil {
 		return nil, err

@@ -48,7 +48,7 @@ func (u *uploader) list(ctx context.Context) (*archive.Series, error) {
 	}
 	u.Log.Warn("another copy of this cluster has written to its backups, so this cluster starts a new series", "file", foreign)
 	members := u.Node.Status()
-	if err := u.update(ctx, func(e *edit) { e.startSeries(newSeriesName(members), members) }); err != nil {
+	if err := u.update(ctx, func(e *edit) { e.startSeries(newSeriesName(members), members, u.Clock.Now()) }); err != nil {
 		return nil, err
 	}
 	return nil, errReplaced
@@ -124,7 +124,7 @@ func (u *uploader) checkMarker(ctx context.Context) error {
 		// If this member has read the last uploader's marker before, the target is shared and the marker was deleted.
 		// The inventory then stays, so that the scrub reports the other missing files.
 		if marker != e.Marker && (old == "" || old != e.Marker) {
-			e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: time.Now(), Seq: e.journal.Start.Seq}
+			e.FullDue, e.Uploaded, e.Inventory = true, nil, inventory{Time: u.Clock.Now(), Seq: e.journal.Start.Seq}
 		}
 		e.Marker = marker
 	})

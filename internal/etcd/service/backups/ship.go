@@ -62,13 +62,13 @@ func (s *backups) flush(ctx context.Context) {
 // ship writes one file of changes, and trims the journal. If nothing has changed, ship writes an empty file,
 // which tells a restore that no changes are missing up to the time of that file.
 func (s *shipper) ship(ctx context.Context) error {
-	until := time.Now()
+	until := s.Clock.Now()
 	waiting, cancel := context.WithTimeout(ctx, s.quorumTimeout)
 	defer cancel()
 	quorumErr := s.readIndex(waiting) // the view then has every write acknowledged before the time above
 	var file archive.File
 	err := s.view(ctx, s.journal.View, func(ctx context.Context, v journal.View, r *record) (err error) {
-		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, Now: time.Now(), MaxBytes: maxFileBytes}
+		opt := archive.ChangesOptions{WriteOptions: s.writeOptions(), Until: until, Now: s.Clock.Now(), MaxBytes: maxFileBytes}
 		if r.Shipped != nil {
 			opt.Since = r.Shipped.Time
 		}

@@ -17,7 +17,7 @@ func (s *backups) status(ctx context.Context) Status {
 	ctx, cancel := context.WithTimeout(ctx, 3*s.ElectionTimeout)
 	defer cancel()
 	quorumErr := s.readIndex(ctx)
-	st, now := s.current(), time.Now()
+	st, now := s.current(), s.Clock.Now()
 	out := Status{
 		On: st.On, Settings: st.Settings, Configured: st.Configured, Series: st.Series, Problems: []Problem{},
 		PendingBytes: s.journal.State().Bytes, NowJob: st.NowJob, VerifyJob: st.VerifyJob,
@@ -52,7 +52,7 @@ func (s *backups) status(ctx context.Context) Status {
 	return out
 }
 
-func (s *backups) why() []event.Reason { return s.reasons(s.current(), time.Now()) }
+func (s *backups) why() []event.Reason { return s.reasons(s.current(), s.Clock.Now()) }
 
 // reasons returns what is wrong with the backups. All members return the same texts about the uploader,
 // so `muster why` shows them once.
@@ -138,7 +138,7 @@ func (s *backups) gauges(gauge service.Gauge) {
 	if !st.On && s.notSet.Load() == nil {
 		return
 	}
-	reasons := s.reasons(st, time.Now())
+	reasons := s.reasons(st, s.Clock.Now())
 	for _, code := range []string{
 		event.CodeBackupFailing, event.CodeBackupOverdue, event.CodeBackupDamaged, event.CodeBackupNotSet, event.CodeBackupNotAllowed,
 	} {

@@ -81,7 +81,7 @@ func (u *uploader) maintain(ctx context.Context) {
 	var expiredFor string // the verified backup after which files were last expired
 	var requests uint64   // number of requests for jobs of both kinds
 	for u.poll(ctx) {
-		st, now := u.current(), time.Now()
+		st, now, wall := u.current(), time.Now(), u.Clock.Now()
 		if n := st.NowJob.Requested + st.VerifyJob.Requested; n != requests { // a new request is tried at once, without the backoff
 			requests, fullRetry.until, verifyRetry.until = n, now, now
 		}
@@ -104,7 +104,7 @@ func (u *uploader) maintain(ctx context.Context) {
 			})
 		case st.VerifyJob.pending() && st.endsGap(st.Verified) && !st.FullDue:
 			u.verifyOnRequest(ctx, st)
-		case !st.nextFull(u.policy.every, now).After(now) && fullRetry.over():
+		case !st.nextFull(u.policy.every, wall).After(wall) && fullRetry.over():
 			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
 		}
 		u.work.Store(nil)

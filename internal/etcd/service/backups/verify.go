@@ -32,7 +32,7 @@ func (u *uploader) verifyUploaded(ctx context.Context, f full) error {
 	}
 	if errors.Is(err, archive.ErrDamaged) {
 		return errors.Join(err, u.update(ctx, func(e *edit) {
-			e.addDamage(damage{Name: file.Name, Tag: file.Tag, Text: errorText(err), Found: time.Now()})
+			e.addDamage(damage{Name: file.Name, Tag: file.Tag, Text: errorText(err), Found: u.Clock.Now()})
 		}))
 	}
 	if err != nil {
@@ -116,7 +116,7 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 	}
 	_ = u.update(ctx, func(e *edit) { // if this fails, the job is run again
 		if errors.Is(err, archive.ErrDamaged) && e.openDamage() == nil {
-			e.addDamage(damage{Text: errorText(err), Found: time.Now()})
+			e.addDamage(damage{Text: errorText(err), Found: u.Clock.Now()})
 		}
 		// The job fails with the first report of damage. If the target could not be read, it fails with that error
 		// instead, because the reports may be out of date.

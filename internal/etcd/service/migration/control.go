@@ -105,7 +105,7 @@ func (m *Migrator) Finish(ctx context.Context, options migrationstate.Switch) er
 	// If an earlier attempt has stopped the writes, they must stay stopped.
 	options.StopWrites = options.StopWrites || r.Stopped
 	next := migrationstate.Control{Phase: migrationstate.Finishing, Source: r.Source, Switch: options, Stopped: options.StopWrites}
-	next.Deadline = time.Now().Add(options.Timeout).UnixMilli()
+	next.Deadline = m.Clock.Now().Add(options.Timeout).UnixMilli()
 	err = m.propose(ctx, r, migrationstate.Step{Control: &next})
 	if now := m.Store.Migration(); errors.Is(err, muster.ErrRefused) && r.Source.HasSecrets() && now.Source.KeyID != "" {
 		return m.Finish(ctx, options) // the leader has just encrypted the credentials, after an upgrade

@@ -175,7 +175,7 @@ func (s *session) finish(ctx context.Context) error {
 		return err
 	}
 	next := migrationstate.Control{Phase: migrationstate.Finished, Source: s.began.Source, Stopped: s.began.Stopped, Final: final}
-	next.Deadline = time.Now().Add(observeTime).UnixMilli()
+	next.Deadline = s.Clock.Now().Add(observeTime).UnixMilli()
 	if err := s.apply(ctx, migrationstate.Step{Control: &next, After: s.Store.Migration().Last, Revision: final.Revision}); err != nil {
 		return err
 	}

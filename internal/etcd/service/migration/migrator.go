@@ -82,7 +82,7 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 	m.leading.Store(r.Seq)
 	defer m.update(func(p *Progress) { *p = Progress{} })
 	// The deadline was set by another clock, so the timeout limits a finish as well.
-	deadline := time.Now().Add(min(time.Until(time.UnixMilli(r.Deadline)), r.Switch.Timeout))
+	deadline := time.Now().Add(min(time.UnixMilli(r.Deadline).Sub(m.Clock.Now()), r.Switch.Timeout))
 	var worker sync.WaitGroup
 	defer worker.Wait()
 	work, cancel := context.WithCancel(ctx)
@@ -104,7 +104,7 @@ func (m *Migrator) runPhase(ctx context.Context, r *migrationstate.Record) {
 			p := m.currentProgress()
 			why := cmp.Or(p.Problem, p.Activity, "the leader has changed or was restarted")
 			_ = m.failFinish(work, r, fmt.Sprintf("timed out after %s: %s", r.Switch.Timeout, why))
-		case now.Phase == migrationstate.Finished && time.Now().UnixMilli() > now.Deadline:
+		case now.Phase == migrationstate.Finished && m.Clock.Now().UnixMilli() > now.Deadline:
 			next := now.Control
 			next.Deadline = 0
 			_ = m.propose(work, now, migrationstate.Step{Control: &next})
