@@ -51,6 +51,7 @@ type extraction struct {
 	chains  *chains
 	at      Moment
 	opt     ReadOptions
+	free    freeList[decompressor]
 	reserve int64 // bytes that must stay free on the disk
 
 	plan    *plan
@@ -87,7 +88,7 @@ func prepare(ctx context.Context, t target.Target, s *Series, at Moment, opt Rea
 	if err := at.check(); err != nil {
 		return nil, err
 	}
-	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt}
+	x := &extraction{target: t, chains: newChains(s), at: at, opt: opt, free: make(freeList[decompressor], 1)}
 	return x, x.choose(ctx)
 }
 
@@ -185,7 +186,7 @@ func (x *extraction) scan(ctx context.Context, f *File, visit func(Point)) error
 			visit(r.header.pointAfter(en))
 			return nil
 		}
-		_, err := r.decode(x.opt.Keys, func(d *decoder) error {
+		_, err := r.decode(x.opt.Keys, x.free, func(d *decoder) error {
 			return d.changes(*f, entry, func(etcdsnap.Change) error { return nil })
 		})
 		return err

@@ -123,17 +123,17 @@ func (r *reader) payload(keys *Keys) (io.Reader, error) {
 }
 
 // decode calls read with a decoder of the records, and verifies the file. read sees data before it is
-// verified, so the caller must discard the effects of read if decode fails.
-func (r *reader) decode(keys *Keys, read func(*decoder) error) (Summary, error) {
+// verified, so the caller must discard the effects of read if decode fails. free may be nil.
+func (r *reader) decode(keys *Keys, free freeList[decompressor], read func(*decoder) error) (Summary, error) {
 	payload, err := r.payload(keys)
 	if err != nil {
 		return Summary{}, err
 	}
-	z, err := newDecompressor()
+	z, err := newDecompressor(free)
 	if err != nil {
 		return Summary{}, err
 	}
-	defer z.release()
+	defer z.release(free)
 	d := &decoder{r: z.records, err: z.zstd.Reset(payload)}
 	readErr := read(d)
 	if errors.Is(readErr, syscall.ENOSPC) {
@@ -152,24 +152,23 @@ func (r *reader) decode(keys *Keys, read func(*decoder) error) (Summary, error) 
 	return summary, nil
 }
 
-// decompressor holds the buffers with which one body is read.
+// decompressor holds the buffers with which one body is read. It contains a channel, which tests in
+// virtual time must not share. So there is no global list of free ones.
 type decompressor struct {
 	zstd    *zstd.Decoder
 	records *bufio.Reader
 }
 
-var decompressors = make(freeList[decompressor], 1)
-
-func newDecompressor() (*decompressor, error) {
-	if z := decompressors.get(); z != nil {
+func newDecompressor(free freeList[decompressor]) (*decompressor, error) {
+	if z := free.get(); z != nil {
 		return z, nil
 	}
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8*window))
 	return &decompressor{zstd: z, records: bufio.NewReaderSize(z, 32<<10)}, err
 }
 
-func (z *decompressor) release() {
+func (z *decompressor) release(free freeList[decompressor]) {
 	_ = z.zstd.Reset(nil) // fails only after Close
 	z.records.Reset(z.zstd)
-	decompressors.put(z)
+	free.put(z)
 }

@@ -36,7 +36,7 @@ func (r *replay) fill(ctx context.Context, l journal.Loader) error {
 	full := r.plan.full
 	err := readFile(ctx, r.target, full, func(src *reader) (err error) {
 		src.progress = progress
-		r.summary, err = src.decode(r.opt.Keys, func(d *decoder) error {
+		r.summary, err = src.decode(r.opt.Keys, r.free, func(d *decoder) error {
 			return d.full(*full, l.Begin, func(c etcdsnap.Change) error { return r.load(c, l.Version) })
 		})
 		return err
@@ -85,7 +85,7 @@ func (r *replay) applyChanges(src *reader) error {
 		}
 		return r.load(c, r.loader.Change)
 	}
-	_, err := src.decode(r.opt.Keys, func(d *decoder) error { return d.changes(src.file, entry, change) })
+	_, err := src.decode(r.opt.Keys, r.free, func(d *decoder) error { return d.changes(src.file, entry, change) })
 	return err
 }
 
