@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/metrics"
@@ -26,7 +27,11 @@ type instrumentedNode struct {
 
 // Why returns what the node and the services wait for.
 func (n instrumentedNode) Why() []event.Reason {
-	return slices.Concat(n.member.Why(), n.services.Why())
+	own := n.member.Why()
+	if diagnose.Halted(own) {
+		return own
+	}
+	return slices.Concat(own, n.services.Why())
 }
 
 // Propose passes the command to the node, and counts failed proposals in the metrics. While backups are on,

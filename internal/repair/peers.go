@@ -69,7 +69,9 @@ type remote struct {
 // earlier if the disk fails, or if the cluster refuses this member for good.
 func (d *Disk) FromPeers(ctx context.Context, cfg Peers) (err error) {
 	r := &remote{disk: d, cfg: cfg, clusterID: d.state.ClusterID, generation: d.state.Generation}
-	r.memberView.Store(member.StoppedView(cfg.Member, d.state))
+	stopped := member.StoppedView(cfg.Member, d.state)
+	stopped.SetStoredLog(d.Disk)
+	r.memberView.Store(stopped)
 	r.drawSuccessor()
 	r.learn(slices.Concat(d.peers, cfg.Member.Seeds)...)
 	r.asMember = transport.New(transport.Config{Network: cfg.Network, Keyring: cfg.Keyring, Handler: &handler{r, &r.memberView}})
