@@ -52,12 +52,12 @@ func (s *Server) newHTTP(h http.Handler) *http.Server {
 	return &http.Server{
 		Protocols:         protocols,
 		HTTP2:             s.cfg.GRPC.http2(),
-		Handler:           middleware.NewBodyDeadline(h),
+		Handler:           listener.TrackRequests(middleware.NewBodyDeadline(h)),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       5 * time.Minute,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, tlsState{}, listener.TLSState(c))
+			return context.WithValue(listener.WithSlot(ctx, c), tlsState{}, listener.TLSState(c))
 		},
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"net"
 	"syscall"
 	"time"
+
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
 // groupNetwork is the network of one group.
@@ -120,10 +122,15 @@ func (l *listener) Accept() (net.Conn, error) {
 			if !ok {
 				return nil, net.ErrClosed
 			}
-			if confirm(c) == nil {
-				return c, nil
+			if confirm(c) != nil {
+				c.Close()
+				continue
 			}
-			c.Close()
+			if counted, ok := c.(*descriptors.Conn); ok { // the node counts the connection from now on
+				counted.Slot.Release()
+				return counted.Conn, nil
+			}
+			return c, nil
 		}
 	}
 }

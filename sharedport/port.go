@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
 // Port is a peer port that several groups share. Its methods may be called concurrently.
@@ -51,7 +52,7 @@ func ListenOn(network muster.Network, addr string) (*Port, error) {
 	}
 	p := &Port{
 		network:    network,
-		listener:   l,
+		listener:   descriptors.Process.Listen(l, descriptors.Stranger),
 		requested:  addr,
 		addr:       addr,
 		acceptErrs: make(chan error),

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/network/trust"
@@ -56,6 +57,7 @@ type Config struct {
 
 	OnRoundTrip func(to cluster.NodeID, took time.Duration) // see transport.Config.RoundTrip
 	Clock       clock.Clock                                 // the wall clock
+	Descriptors *descriptors.Pool                           // nil: that of the process
 	Timeline    *timeline.Timeline                          // receives the times of writes and applies, for traces; may be nil
 
 	// Answer handles the requests that other members send with Ask. If it is nil, the
@@ -138,6 +140,7 @@ func newNode(cfg Config) *Node {
 		Network:        cfg.Network,
 		Keyring:        cfg.Keyring,
 		Listeners:      cfg.Listeners,
+		Descriptors:    cfg.Descriptors,
 		Handler:        (*handler)(n),
 		Logger:         n.log,
 		PeerName:       n.peerName,
@@ -164,6 +167,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, n.recordStop(err)
 	}
 	n.m = m
+	n.reserveDescriptors()
 	a := &member.Applier{Self: cfg.Self.NodeID, Machine: cfg.Disk.Machine, Snapshots: cfg.Disk.Snapshots, TakeWaiter: n.waiters.takeWaiter}
 	if _, ok := a.Machine.(statemachine.Capturer); ok {
 		a.Capture = n.captureCheckpoint

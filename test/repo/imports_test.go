@@ -9,7 +9,7 @@ import (
 // Groups of folders that many others may import.
 const (
 	// small are packages that know nothing of muster.
-	small = "internal/address internal/clock internal/textfile internal/timeline internal/wait "
+	small = "internal/address internal/clock internal/descriptors internal/textfile internal/timeline internal/wait "
 	// public is the library's API.
 	public = ". admin cluster event statemachine discovery pki typed metrics sharedport "
 	// formats are the files and requests that kv and the server both read.
@@ -22,37 +22,38 @@ const (
 // allowed lists the folders that the packages in each folder may import, besides each other.
 // A package belongs to the deepest folder that is listed. "." is only the root package.
 var allowed = map[string]string{
-	"cluster":           "",
-	"pki":               "",
-	"statemachine":      "",
-	"event":             "cluster",
-	"discovery":         small,
-	"internal/address":  "",
-	"internal/clock":    "",
-	"internal/textfile": "",
-	"internal/timeline": "",
-	"internal/wait":     "",
-	"internal/network":  small + "cluster pki",
-	"internal/diagnose": "cluster event internal/network/wire",
-	"internal/core":     "cluster event internal/diagnose internal/network/wire",
-	"internal/storage":  "cluster event internal/diagnose internal/network/wire internal/wait",
-	"internal/node":     small + "cluster event statemachine discovery internal/core internal/diagnose internal/network internal/storage",
-	"internal/repair":   small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
-	".":                 small + public + "internal/core internal/diagnose internal/network internal/node internal/repair internal/storage",
-	"admin":             small + public + "internal/diagnose",
-	"typed":             small + public,
-	"metrics":           small + public,
-	"sharedport":        small + public,
-	"mustertest":        small + public + "internal/network/transport",
-	"examples":          public,
-	"internal/testkit":  public + "kv server internal",
-	"cmd/mustersim":     "internal/testkit/sim",
-	"test":              public + "internal/testkit",
+	"cluster":              "",
+	"pki":                  "",
+	"statemachine":         "",
+	"event":                "cluster",
+	"discovery":            small,
+	"internal/address":     "",
+	"internal/clock":       "",
+	"internal/descriptors": "internal/wait",
+	"internal/textfile":    "",
+	"internal/timeline":    "",
+	"internal/wait":        "",
+	"internal/network":     small + "cluster pki",
+	"internal/diagnose":    "cluster event internal/network/wire",
+	"internal/core":        "cluster event internal/diagnose internal/network/wire",
+	"internal/storage":     "cluster event internal/descriptors internal/diagnose internal/network/wire internal/wait",
+	"internal/node":        small + "cluster event statemachine discovery internal/core internal/diagnose internal/network internal/storage",
+	"internal/repair":      small + "cluster event statemachine discovery internal/diagnose internal/network internal/node/member internal/storage",
+	".":                    small + public + "internal/core internal/diagnose internal/network internal/node internal/repair internal/storage",
+	"admin":                small + public + "internal/diagnose",
+	"typed":                small + public,
+	"metrics":              small + public,
+	"sharedport":           small + public,
+	"mustertest":           small + public + "internal/network/transport",
+	"examples":             public,
+	"internal/testkit":     public + "kv server internal",
+	"cmd/mustersim":        "internal/testkit/sim",
+	"test":                 public + "internal/testkit",
 
 	"internal/storage/recovery": "cluster internal/core internal/network/wire internal/node/member internal/storage",
 
 	// The store and the server use the library as other programs do.
-	"kv":            formats + files + "statemachine",
+	"kv":            formats + files + "statemachine internal/descriptors",
 	"internal/etcd": small + public + files + "kv internal/diagnose",
 	"server":        small + public + files + "kv internal/etcd internal/diagnose internal/network/certs",
 	"cmd/muster":    small + public + files + "kv server internal/etcd internal/network/certs internal/testkit/loopback",

@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/wait"
 )
@@ -15,7 +16,7 @@ import (
 // accept accepts connections until the listener is closed.
 func (t *Transport) accept(l net.Listener) {
 	const firstRetry = 5 * time.Millisecond
-	retry := firstRetry
+	retry, pool := firstRetry, t.cfg.Descriptors.For(l)
 	for {
 		raw, err := l.Accept()
 		if err != nil {
@@ -23,6 +24,7 @@ func (t *Transport) accept(l net.Listener) {
 				return
 			}
 			// The process may be out of file descriptors for a while.
+			pool.Relieve(err)
 			t.cfg.Logger.Warn("can't accept peer connections", "err", err)
 			if wait.Sleep(t.ctx, retry) != nil {
 				return
@@ -31,23 +33,34 @@ func (t *Transport) accept(l net.Listener) {
 			continue
 		}
 		retry = firstRetry
+		slot, err := pool.Admit(t.ctx, descriptors.Stranger, raw)
+		if err != nil {
+			return
+		}
 		c, err := t.track(raw, true)
 		if err != nil {
+			slot.Release()
 			return
 		}
 		if c.nth > 2*t.cfg.MaxConns {
 			c.Close()
+			slot.Release()
 			continue
 		}
+		c.slot = slot
 		t.wg.Go(func() { t.serve(c) })
 	}
 }
 
 // serve handles an accepted connection until it ends.
 func (t *Transport) serve(c *conn) {
+	defer c.slot.Release()
 	defer c.Close()
 	peer, err := t.greetDialler(c)
 	if err == nil {
+		if peer.Purpose != wire.ForControl { // any node may send a request, but only members get further
+			c.slot.Release()
+		}
 		switch peer.Purpose {
 		case wire.ForControl:
 			err = t.serveControl(c, peer)
@@ -149,6 +162,8 @@ func (t *Transport) serveControl(c *conn, peer wire.Hello) error {
 	if err := wire.ReadJSON(c, wire.KindRequest, &req); err != nil {
 		return fmt.Errorf("read request: %w", err)
 	}
+	c.slot.BeginRequest()
+	defer c.slot.EndRequest()
 	if err := c.SetDeadline(time.Time{}); err != nil {
 		return err
 	}

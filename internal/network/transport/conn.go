@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
 // conn is an open connection of a [Transport].
@@ -16,6 +17,7 @@ type conn struct {
 	t       *Transport
 	nth     int                     // how many accepted connections were open, including this one; 0: this node has dialled
 	from    cluster.NodeID          // the peer that uses it for more than one request, or 0; guarded by t.mu
+	slot    *descriptors.Slot       // of an accepted connection, until it is known to come from a peer; may be nil
 	traffic atomic.Pointer[traffic] // nil: the other side is not a peer
 	writing sync.Mutex              // held by writeFrame
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
 // Network opens listeners and connections.
@@ -28,5 +30,7 @@ func (TCP) Listen(addr string) (net.Listener, error) {
 // Dial implements [Network].
 func (TCP) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	d := net.Dialer{KeepAliveConfig: keepAlive}
-	return d.DialContext(ctx, "tcp", addr)
+	c, err := d.DialContext(ctx, "tcp", addr)
+	descriptors.Process.Relieve(err) // the caller dials again
+	return c, err
 }

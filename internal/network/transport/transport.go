@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/trust"
 	"github.com/musterhq/muster/internal/network/wire"
 )
@@ -70,6 +71,9 @@ type Config struct {
 	// Keyring, if not nil, secures all connections with the node's token. If Network comes from
 	// [Secure], its TLS settings are ignored once [trust.Keyring.Exclusive] is true.
 	Keyring *trust.Keyring
+
+	// Descriptors limits the accepted connections that are not known to come from a peer; nil: the pool of the process.
+	Descriptors *descriptors.Pool
 
 	// PeerName, if not nil, returns the name of a member, for [wire.Hello.ToName].
 	PeerName func(cluster.NodeID) string

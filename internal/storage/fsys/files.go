@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
 // The functions in this file do on any [FS] what their namesakes in package os do. Only [OS] has
@@ -27,7 +29,7 @@ func CreateWithMode(fsys FS, name string, perm fs.FileMode) (File, error) {
 	if fsys != OS {
 		return fsys.Create(name)
 	}
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm)
+	f, err := descriptors.Open(func() (*os.File, error) { return os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm) })
 	if err != nil {
 		return nil, err
 	}

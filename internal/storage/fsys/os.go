@@ -9,9 +9,11 @@ import (
 	"path/filepath"
 	"sync"
 	"syscall"
+
+	"github.com/musterhq/muster/internal/descriptors"
 )
 
-// OS is the real file system.
+// OS is the real file system. While a member runs, it waits if the process has no file descriptor left.
 var OS FS = osFS{}
 
 // ErrLocked is returned by [FS.Lock] if the file is locked, by this or another process.
@@ -42,14 +44,18 @@ func (osFS) OpenReadWrite(name string) (File, error) { return open(name, os.O_RD
 
 func (osFS) OpenDir(name string) (File, error) { return openDir(name) }
 
-func (osFS) Remove(name string) error                     { return os.Remove(name) }
-func (osFS) RemoveAll(name string) error                  { return os.RemoveAll(name) }
+func (osFS) Remove(name string) error { return os.Remove(name) }
+
+func (osFS) RemoveAll(name string) error {
+	return descriptors.Retry(func() error { return os.RemoveAll(name) })
+}
+
 func (osFS) Rename(oldname, newname string) error         { return os.Rename(oldname, newname) }
 func (osFS) MkdirAll(name string, perm fs.FileMode) error { return os.MkdirAll(name, perm) }
 func (osFS) Stat(name string) (fs.FileInfo, error)        { return os.Stat(name) }
 
 func (osFS) List(name string) ([]string, error) {
-	dir, err := os.Open(name)
+	dir, err := descriptors.Open(func() (*os.File, error) { return os.Open(name) })
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +64,7 @@ func (osFS) List(name string) ([]string, error) {
 }
 
 func open(name string, flag int) (File, error) {
-	f, err := openFile(name, flag)
+	f, err := descriptors.Open(func() (*os.File, error) { return openFile(name, flag) })
 	if err != nil {
 		return nil, err
 	}

@@ -28,6 +28,7 @@ type Host struct {
 	c *Cluster
 
 	applyDelay, syncDelay, latency, clockOffset atomic.Int64 // durations
+	descriptorLimit                             atomic.Int64
 	bytesPerSecond                              atomic.Int64
 	diskHook                                    atomic.Pointer[func(crashfs.Op) error]
 
@@ -197,6 +198,10 @@ func (h *Host) SetLatency(d time.Duration) { h.latency.Store(int64(d)) }
 
 // SetBandwidth limits the rate at which each connection of the host receives. 0 means no limit.
 func (h *Host) SetBandwidth(bytesPerSecond int64) { h.bytesPerSecond.Store(bytesPerSecond) }
+
+// SetDescriptorLimit limits the file descriptors of the processes that start from now on. Only connections
+// that the server accepts count. By default there is no limit.
+func (h *Host) SetDescriptorLimit(n int) { h.descriptorLimit.Store(int64(n)) }
 
 // SetClockOffset sets the host's wall clock ahead by d. Durations are not affected.
 func (h *Host) SetClockOffset(d time.Duration) { h.clockOffset.Store(int64(d)) }

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/etcd/storehook"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
@@ -85,6 +86,9 @@ func (p *process) run() {
 func (p *process) context() context.Context {
 	ctx := fsys.NewContext(p.ctx, mounts{p})
 	ctx = clock.NewContext(ctx, func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) })
+	if limit := int(p.host.descriptorLimit.Load()); limit > 0 {
+		ctx = descriptors.NewContext(ctx, descriptors.New(func() int { return limit }))
+	}
 	ctx = address.WithNetwork(ctx, address.Network{
 		Listen: p.Listen,
 		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return p.Dial(ctx, addr) },

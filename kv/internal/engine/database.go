@@ -70,7 +70,7 @@ func (e *Engine) openDatabase(name string) (*Database, error) {
 	if err := e.verifyBeforeOpen(e.Path(name)); err != nil {
 		return nil, err
 	}
-	db, err := pebble.Open(e.Path(name), e.pebbleOptions(d))
+	db, err := openPebble(e.Path(name), e.pebbleOptions(d), openTables(name))
 	if err != nil {
 		return nil, fmt.Errorf("open database %s: %w", name, engineError(e.Path(name), err))
 	}

@@ -5,4 +5,4 @@ package engine
 import "github.com/cockroachdb/pebble/v2/vfs"
 
 // OS is the file system of the operating system.
-var OS = vfs.Default
+var OS vfs.FS = patientFS{vfs.Default}

@@ -1,0 +1,69 @@
+package descriptors
+
+import (
+	"errors"
+	"syscall"
+	"time"
+)
+
+// retryInterval is the time between two attempts to open a file.
+const retryInterval = 50 * time.Millisecond
+
+// Retry calls f, which needs a descriptor of [Process]. While a member runs, Retry repeats the call for as long
+// as the process has no descriptor left. So that error reaches only members that start or stop.
+func Retry(f func() error) error {
+	for {
+		if err := f(); !Process.Relieve(err) {
+			return err
+		}
+		time.Sleep(retryInterval)
+	}
+}
+
+// Open is like [Retry] for a function with a result.
+func Open[T any](open func() (T, error)) (result T, err error) {
+	err = Retry(func() error {
+		result, err = open()
+		return err
+	})
+	return result, err
+}
+
+// relief is the number of connections that one call of Relieve closes.
+const relief = 16
+
+// Relieve reports whether err says that there is no descriptor left, and a member runs. If so, it closes some
+// connections of clients, and keeps clients from using those descriptors for a while. A nil pool does nothing.
+func (p *Pool) Relieve(err error) bool {
+	if p == nil || !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
+		return false
+	}
+	released, running := p.shrink()
+	for _, s := range released {
+		_ = s.conn.Close() // the owner of the connection sees the result
+	}
+	return running
+}
+
+// shrink lowers the room for clients, and releases the slots that no longer fit.
+func (p *Pool) shrink() (released []*Slot, running bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.members == 0 {
+		return nil, false
+	}
+	if time.Since(p.exhausted) < retryInterval { // many callers may have met the same shortage
+		return nil, true
+	}
+	clients := &p.slots[Client]
+	p.exhausted, p.ceiling = time.Now(), max(clients.Len()-relief, minRoom)
+	for clients.Len() > p.ceiling {
+		s := p.choose(Client)
+		if s == nil { // a member that can't open its files serves nobody
+			s = clients.Front().Value.(*Slot)
+		}
+		s.release()
+		released = append(released, s)
+	}
+	return released, true
+}

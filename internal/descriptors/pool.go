@@ -1,0 +1,135 @@
+// Package descriptors divides the file descriptors of a process, so that connections can't take those that
+// the members need.
+//
+// Each running member reserves a share of the limit for its store, its log, its snapshots and its peers.
+// Connections to peer ports get a small share until they have shown that they come from a peer, and clients
+// get the rest. If a share is used up, a new connection replaces one that isn't in use; see [Pool.Admit].
+//
+// The shares are estimates, and the rest of the program needs descriptors too. So a file that can't be
+// opened makes the pool close connections, and is then opened again; see [Retry].
+package descriptors
+
+import (
+	"container/list"
+	"context"
+	"net"
+	"sync"
+	"time"
+)
+
+// Pool holds the descriptors of one process. Its methods may be called concurrently.
+type Pool struct {
+	limit func() int
+
+	mu        sync.Mutex
+	members   int
+	slots     [kinds]list.List // of *Slot, newest first
+	streaming int              // slots of clients that have a stream
+	short     [kinds]time.Time // when a connection or a stream last found no room
+	exhausted time.Time        // when the process last had no descriptor left
+	ceiling   int              // the room for clients for a while after exhausted
+}
+
+// Process is the pool of this process. It follows changes of the limit.
+var Process = New(systemLimit)
+
+// New returns a pool for a simulated process, whose limit is the result of the given function.
+func New(limit func() int) *Pool { return &Pool{limit: limit} }
+
+type contextKey struct{}
+
+// NewContext returns a context that carries p. A member that is started with it uses p, also for
+// connections in memory.
+func NewContext(ctx context.Context, p *Pool) context.Context {
+	return context.WithValue(ctx, contextKey{}, p)
+}
+
+// FromContext returns the pool that ctx carries, or [Process].
+func FromContext(ctx context.Context) *Pool {
+	if p, ok := ctx.Value(contextKey{}).(*Pool); ok {
+		return p
+	}
+	return Process
+}
+
+// For returns the pool for the connections of l. That is nil if they need no descriptors of p.
+// A nil p stands for [Process].
+func (p *Pool) For(l net.Listener) *Pool {
+	if p != nil && p != Process {
+		return p
+	}
+	switch l.Addr().(type) {
+	case *net.TCPAddr, *net.UnixAddr:
+		return Process
+	}
+	return nil
+}
+
+// Join reserves the share of one member, until leave is called. leave must be called once.
+func (p *Pool) Join() (leave func()) {
+	add := func(n int) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.members += n
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+const (
+	// forProcess is the reserve for standard streams, listeners, logs and the runtime.
+	forProcess = 16
+	// forMember is a member's reserve besides its tables: for the connections of about six peers, segments
+	// of the log, snapshots, compactions and backups.
+	forMember = 64
+	// maxStrangers is the share of peer ports under a high limit, besides four for each member.
+	maxStrangers = 512
+	// minRoom is the smallest share of each kind of connection.
+	minRoom = 8
+)
+
+// Tables returns how many tables a store may keep open. The maximum is Pebble's default.
+func (p *Pool) Tables() int { return min(max(p.limit()/8, 8), 1000) }
+
+// CopyTables is like Tables for a temporary copy of a store, such as a snapshot that is being verified.
+func (p *Pool) CopyTables() int { return max(p.Tables()/4, 4) }
+
+// room returns how many connections of a kind may be open. The caller holds p.mu.
+func (p *Pool) room(kind Kind) int {
+	limit := p.limit()
+	strangers := max(min(limit/16, maxStrangers+4*p.members), minRoom)
+	if kind == Stranger {
+		return strangers
+	}
+	reserve := forProcess + strangers + p.members*(forMember+p.Tables()+2*p.CopyTables())
+	room := limit - min(reserve, limit-limit/8)
+	if isRecent(p.exhausted) {
+		room = min(room, p.ceiling)
+	}
+	return max(room, minRoom)
+}
+
+// reportTime is how long a shortage counts after it was last seen.
+const reportTime = 10 * time.Second
+
+func isRecent(t time.Time) bool { return !t.IsZero() && time.Since(t) < reportTime }
+
+// Shortage describes the use of a pool.
+type Shortage struct {
+	Limit int // descriptors of the process
+	Room  int // connections that clients may have
+
+	Clients   bool // clients have used up their share
+	Strangers bool // connections to a peer port have used up their share, and a higher limit would enlarge it
+	Exhausted bool // the process has had no descriptor left
+}
+
+// Shortage returns what is short now, or was during the last seconds.
+func (p *Pool) Shortage() Shortage {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := Shortage{Limit: p.limit(), Room: p.room(Client), Exhausted: isRecent(p.exhausted)}
+	s.Clients = isRecent(p.short[Client]) || p.slots[Client].Len() > s.Room-spare(s.Room)
+	s.Strangers = isRecent(p.short[Stranger]) && p.room(Stranger) < maxStrangers
+	return s
+}

@@ -1,0 +1,212 @@
+package descriptors
+
+import (
+	"container/list"
+	"context"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/internal/wait"
+)
+
+// Kind says which share a connection uses.
+type Kind int
+
+const (
+	Client   Kind = iota // a connection to a client port or to a metrics port
+	Stranger             // a connection to a peer port that is not known to come from a peer
+	kinds
+)
+
+// Slot is the place of one accepted connection in a pool. The methods of a nil Slot do nothing.
+type Slot struct {
+	pool     *Pool
+	kind     Kind
+	conn     io.Closer
+	admitted time.Time
+
+	requests atomic.Int32 // in flight
+	lastUse  atomic.Int64 // end of the last request, as a time.Duration since admitted; 0: there was none
+
+	// These are guarded by pool.mu.
+	element *list.Element // nil after Release
+	streams int
+}
+
+// spare returns how many places of a share are kept for passing connections, such as health probes and commands.
+func spare(room int) int { return min(max(room/8, 16), room/2, 256) }
+
+// grace returns how long a connection may be quiet before it can be replaced. With fewer places that time is
+// shorter, so that the backlog of a listener always drains at about a thousand connections a second.
+func grace(places int) time.Duration {
+	return min(max(time.Duration(places)*time.Millisecond, 20*time.Millisecond), 250*time.Millisecond)
+}
+
+const (
+	// maxStay is how long a connection in a spare place is safe from being replaced while it is in use.
+	maxStay = time.Second
+	// admitInterval is the time between two attempts to find a place.
+	admitInterval = 5 * time.Millisecond
+)
+
+// Admit returns a slot for an accepted connection. If the share is used up, Admit closes another connection,
+// and waits for a short time if none can be closed yet. If ctx ends first, it closes conn and returns an error.
+// A nil pool returns a nil Slot.
+//
+// Only connections that have never sent a request, and the few newest ones without a stream, are closed.
+// So clients that were there before the shortage keep their connections, and newcomers take turns.
+func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, error) {
+	if p == nil {
+		return nil, nil
+	}
+	for {
+		slot, replaced := p.tryAdmit(kind, conn)
+		switch {
+		case slot != nil:
+			return slot, nil
+		case replaced != nil:
+			_ = replaced.conn.Close() // the owner of the connection sees the result
+		case wait.Sleep(ctx, admitInterval) != nil:
+			_ = conn.Close() // nothing was written
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// tryAdmit returns a new slot if there is room. Otherwise it returns a slot that it has released, or nothing.
+func (p *Pool) tryAdmit(kind Kind, conn io.Closer) (slot, replaced *Slot) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.slots[kind].Len() < p.room(kind) {
+		slot = &Slot{pool: p, kind: kind, conn: conn, admitted: time.Now()}
+		slot.element = p.slots[kind].PushFront(slot)
+		return slot, nil
+	}
+	p.short[kind] = time.Now()
+	if replaced = p.choose(kind); replaced != nil {
+		replaced.release()
+	}
+	return nil, replaced
+}
+
+// choose returns the slot whose connection should be closed now, or nil. The caller holds p.mu.
+func (p *Pool) choose(kind Kind) *Slot {
+	places := p.room(kind)
+	newest := places
+	if kind == Client {
+		// If streams have taken all other places, half of the spare ones stay with the earliest clients.
+		places = spare(places)
+		newest = min(places, max(p.slots[kind].Len()-p.streaming-places/2, 1))
+	}
+	var unused, idle, busy candidates
+	now, seen := time.Now(), 0
+	for e := p.slots[kind].Front(); e != nil; e = e.Next() {
+		s := e.Value.(*Slot)
+		if s.streams > 0 {
+			continue
+		}
+		seen++
+		age, lastUse, inFlight := now.Sub(s.admitted), time.Duration(s.lastUse.Load()), s.requests.Load() > 0
+		switch quiet := age - lastUse; {
+		case !inFlight && lastUse == 0:
+			unused.add(s, quiet, quiet >= grace(places))
+		case seen > newest: // an earlier client
+		case inFlight:
+			busy.add(s, age, age >= maxStay)
+		default:
+			idle.add(s, quiet, quiet >= grace(places) || age >= maxStay)
+		}
+	}
+	switch {
+	case unused.count+idle.count == 0: // requests that never end must not keep probes out
+		return busy.best
+	case unused.count >= places/4 || unused.longest > idle.longest: // a few unused ones are probably about to be used
+		return unused.best
+	}
+	return idle.best
+}
+
+// candidates counts slots, and keeps the one that has been in its state for the longest time.
+type candidates struct {
+	count   int
+	best    *Slot // nil if none may be closed yet
+	longest time.Duration
+}
+
+func (c *candidates) add(s *Slot, since time.Duration, mayClose bool) {
+	if c.count++; mayClose && since >= c.longest {
+		c.best, c.longest = s, since
+	}
+}
+
+// Release frees the slot, and leaves the connection open. It may be called more than once.
+func (s *Slot) Release() {
+	if s == nil {
+		return
+	}
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	s.release()
+}
+
+func (s *Slot) release() {
+	if s.element == nil {
+		return
+	}
+	s.pool.slots[s.kind].Remove(s.element)
+	if s.element = nil; s.streams > 0 {
+		s.pool.streaming--
+	}
+}
+
+// BeginRequest marks the connection as in use, until EndRequest is called.
+func (s *Slot) BeginRequest() {
+	if s != nil {
+		s.requests.Add(1)
+	}
+}
+
+// EndRequest ends what BeginRequest has begun.
+func (s *Slot) EndRequest() {
+	if s != nil {
+		s.lastUse.Store(int64(max(time.Since(s.admitted), 1)))
+		s.requests.Add(-1)
+	}
+}
+
+// BeginStream is like BeginRequest for a request that may never end, such as a watch. The connection is then
+// not replaced until EndStream is called. If that would use a spare place, BeginStream returns an error instead.
+func (s *Slot) BeginStream() error {
+	if s == nil {
+		return nil
+	}
+	p := s.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.streams == 0 && s.element != nil {
+		if room := p.room(Client); p.streaming >= room-spare(room) {
+			p.short[Client] = time.Now()
+			return fmt.Errorf("this member can't keep another connection with a watch or a lease open: it has %d, "+
+				"and its process may use only %d file descriptors", p.streaming, p.limit())
+		}
+		p.streaming++
+	}
+	s.streams++
+	s.BeginRequest()
+	return nil
+}
+
+// EndStream ends what a successful BeginStream has begun.
+func (s *Slot) EndStream() {
+	if s == nil {
+		return
+	}
+	s.EndRequest()
+	s.pool.mu.Lock()
+	defer s.pool.mu.Unlock()
+	if s.streams--; s.streams == 0 && s.element != nil {
+		s.pool.streaming--
+	}
+}

@@ -1,0 +1,75 @@
+package engine
+
+import (
+	"io"
+	"runtime"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/musterhq/muster/internal/descriptors"
+)
+
+// openPebble opens a database that keeps about the given number of tables open. Pebble's own option for
+// that, MaxOpenFiles, can't go below 64.
+func openPebble(dir string, o *pebble.Options, tables int) (*pebble.DB, error) {
+	const minShardTables = 16
+	o.FileCache = pebble.NewFileCache(max(min(runtime.GOMAXPROCS(0), tables/minShardTables), 1), tables)
+	defer o.FileCache.Unref() // the database has its own reference
+	return pebble.Open(dir, o)
+}
+
+// openReadOnly opens the database in dir without changing the directory.
+func (e *Engine) openReadOnly(dir string) (*pebble.DB, error) {
+	return openPebble(dir, e.readOnlyOptions(), descriptors.Process.CopyTables())
+}
+
+// openTables returns how many tables the database with the given name may keep open.
+func openTables(name string) int {
+	if name == SnapshotDB {
+		return descriptors.Process.CopyTables()
+	}
+	return descriptors.Process.Tables()
+}
+
+// patientFS is a file system that waits if the process has no descriptor left; see [descriptors.Retry].
+// Pebble ends the process if it can't create its manifest, and a failed read of a table stops the store.
+type patientFS struct{ vfs.FS }
+
+// Unwrap implements vfs.FS.
+func (fs patientFS) Unwrap() vfs.FS { return fs.FS }
+
+// Create implements vfs.FS.
+func (fs patientFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	return descriptors.Open(func() (vfs.File, error) { return fs.FS.Create(name, c) })
+}
+
+// Open implements vfs.FS.
+func (fs patientFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	return descriptors.Open(func() (vfs.File, error) { return fs.FS.Open(name, opts...) })
+}
+
+// OpenReadWrite implements vfs.FS.
+func (fs patientFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	return descriptors.Open(func() (vfs.File, error) { return fs.FS.OpenReadWrite(name, c, opts...) })
+}
+
+// OpenDir implements vfs.FS.
+func (fs patientFS) OpenDir(name string) (vfs.File, error) {
+	return descriptors.Open(func() (vfs.File, error) { return fs.FS.OpenDir(name) })
+}
+
+// Lock implements vfs.FS.
+func (fs patientFS) Lock(name string) (io.Closer, error) {
+	return descriptors.Open(func() (io.Closer, error) { return fs.FS.Lock(name) })
+}
+
+// List implements vfs.FS.
+func (fs patientFS) List(dir string) ([]string, error) {
+	return descriptors.Open(func() ([]string, error) { return fs.FS.List(dir) })
+}
+
+// RemoveAll implements vfs.FS.
+func (fs patientFS) RemoveAll(name string) error {
+	return descriptors.Retry(func() error { return fs.FS.RemoveAll(name) })
+}

@@ -1,0 +1,109 @@
+package listener
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/descriptors"
+)
+
+// This file tells package descriptors which connections are in use, so that it closes only idle ones.
+
+// slotOf returns the slot of a connection, or nil if the connection needs no descriptor.
+func slotOf(c net.Conn) *descriptors.Slot {
+	for {
+		switch outer := c.(type) {
+		case *descriptors.Conn:
+			return outer.Slot
+		case *conn:
+			c = outer.Conn
+		case *tls.Conn:
+			c = outer.NetConn()
+		case *offeringConn:
+			c = outer.Conn
+		case *optionalConn:
+			c = outer.Conn
+		default:
+			return nil
+		}
+	}
+}
+
+// slotOfCall returns the slot of the connection on which a gRPC call has arrived, or nil.
+func slotOfCall(ctx context.Context) *descriptors.Slot {
+	if p, ok := peer.FromContext(ctx); ok {
+		if local, ok := p.LocalAddr.(localAddr); ok {
+			return slotOf(local.conn)
+		}
+	}
+	return nil
+}
+
+// TrackCalls returns the options with which a gRPC server marks connections as in use. They refuse
+// a stream that would keep one of the last descriptors.
+func TrackCalls() []grpc.ServerOption {
+	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		slot := slotOfCall(ctx)
+		slot.BeginRequest()
+		defer slot.EndRequest()
+		return next(ctx, req)
+	}
+	stream := func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+		ends := info.FullMethod == "/etcdserverpb.Maintenance/Snapshot" || info.FullMethod == "/etcdserverpb.KV/RangeStream"
+		end, err := begin(slotOfCall(ss.Context()), !ends)
+		if err != nil {
+			return status.Error(codes.Unavailable, err.Error())
+		}
+		defer end()
+		return next(srv, ss)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(stream)}
+}
+
+type slotKey struct{}
+
+// WithSlot returns the context for the requests on c, which [TrackRequests] needs.
+func WithSlot(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, slotKey{}, slotOf(c))
+}
+
+// TrackRequests is like [TrackCalls] for an HTTP handler.
+func TrackRequests(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		slot, _ := r.Context().Value(slotKey{}).(*descriptors.Slot)
+		end, err := begin(slot, isEndless(r))
+		if err != nil {
+			w.Header().Set("Connection", "close")
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		defer end()
+		next.ServeHTTP(w, r)
+	})
+}
+
+// isEndless reports whether a request to the JSON API may last until its client ends it.
+func isEndless(r *http.Request) bool {
+	path, ok := strings.CutPrefix(r.URL.Path, "/v3/")
+	if !ok {
+		path, ok = strings.CutPrefix(r.URL.Path, "/v3beta/")
+	}
+	return ok && (path == "watch" || path == "election/observe" || strings.EqualFold(r.Header.Get("Upgrade"), "websocket"))
+}
+
+// begin marks slot as in use until end is called.
+func begin(slot *descriptors.Slot, endless bool) (end func(), err error) {
+	if endless {
+		return slot.EndStream, slot.BeginStream()
+	}
+	slot.BeginRequest()
+	return slot.EndRequest, nil
+}
