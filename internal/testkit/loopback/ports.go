@@ -1,18 +1,20 @@
-// Package loopback reserves TCP ports on 127.0.0.1 for servers that are about
-// to start.
+// Package loopback reserves TCP ports on 127.0.0.1 for servers whose address must be known before they start,
+// or must stay the same when they restart. Other servers should listen on port 0 and report their address.
 //
-// Listening on port 0 and closing the listener is not enough. The kernel then
-// returns an ephemeral port, and any new connection may get the same port as
-// its source before the server binds it. So this package takes ports outside
-// the ephemeral range, where only listeners are. To reserve a port among all
-// processes that use this package, it binds the UDP port of the same number.
-// The kernel gives that to only one socket, and frees it when the process ends.
+// Listening on port 0 and closing the listener is not enough: any other socket may get the port before the
+// server binds it. A reservation therefore has three parts.
 //
-// It is meant for the demo, tests and benchmarks.
+//   - The port is outside the ephemeral range, so the kernel does not choose it for another socket.
+//   - A socket holds the UDP port of the same number, which excludes all other users of this package.
+//   - On Linux, a socket stays bound to the TCP port without listening. A server can still bind the port if it
+//     sets SO_REUSEADDR, as Go's package net does. Other systems don't allow this.
+//
+// The kernel frees the sockets when the process ends. The package is meant for the demo, tests and benchmarks.
 package loopback
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -23,7 +25,7 @@ import (
 // when they were reserved. The zero value is empty. It must not be used
 // concurrently.
 type Ports struct {
-	held []net.PacketConn // UDP sockets with the same port numbers
+	held []io.Closer // the UDP and the TCP socket of each port
 }
 
 // Reserve reserves the address addr, 127.0.0.1:port. It returns an error if a
@@ -33,13 +35,12 @@ func (p *Ports) Reserve(addr string) error {
 	if err != nil {
 		return fmt.Errorf("reserve %s: %w", addr, err)
 	}
-	l, err := net.Listen("tcp4", addr)
+	bound, err := hold(lock.LocalAddr().(*net.UDPAddr).AddrPort())
 	if err != nil {
 		_ = lock.Close() // it has sent no packet
 		return fmt.Errorf("reserve %s: %w", addr, err)
 	}
-	_ = l.Close() // it has accepted no connection
-	p.held = append(p.held, lock)
+	p.held = append(p.held, bound, lock)
 	return nil
 }
 
@@ -62,8 +63,8 @@ func (p *Ports) ReserveAny(n int) ([]string, error) {
 
 // Release releases all ports. Servers that listen on them are not affected.
 func (p *Ports) Release() {
-	for _, lock := range p.held {
-		_ = lock.Close() // it has sent no packet
+	for _, socket := range p.held {
+		_ = socket.Close() // it has sent no packet
 	}
 	p.held = nil
 }

@@ -1,0 +1,29 @@
+package loopback
+
+import (
+	"io"
+	"net/netip"
+	"os"
+	"syscall"
+)
+
+// hold binds a TCP socket to addr, and returns an error if a server listens there. The socket never listens.
+// Connections are therefore refused until a server does, and the copy of the socket that a child process has
+// between fork and exec does not keep that server from binding the port.
+func hold(addr netip.AddrPort) (io.Closer, error) {
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socket", err)
+	}
+	socket := os.NewFile(uintptr(fd), addr.String())
+	err = os.NewSyscallError("setsockopt", syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
+	if err == nil {
+		local := &syscall.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}
+		err = os.NewSyscallError("bind", syscall.Bind(fd, local))
+	}
+	if err != nil {
+		_ = socket.Close() // it has sent no packet
+		return nil, err
+	}
+	return socket, nil
+}
