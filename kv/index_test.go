@@ -5,12 +5,12 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
@@ -20,14 +20,13 @@ var largeText = strings.Repeat("x", engine.LargeValue)
 // waitForIndex waits until the index is complete or known to be unneeded, and reports which.
 func (d *driver) waitForIndex() (complete bool) {
 	d.Helper()
-	for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Millisecond) {
+	eventually.True(d, "the index is built", func() bool {
 		must(d, d.engine.Failure())
-		if phase := d.engine.Live().Index.Phase.Load(); phase == engine.IndexComplete || phase == engine.IndexUnneeded {
-			return phase == engine.IndexComplete
-		}
-	}
-	d.Fatal("the index is not built")
-	return false
+		phase := d.engine.Live().Index.Phase.Load()
+		complete = phase == engine.IndexComplete
+		return complete || phase == engine.IndexUnneeded
+	})
+	return complete
 }
 
 // quietLog drops the informational messages of Pebble.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -55,17 +56,17 @@ func TestThreeCount(t *testing.T) {
 	for range 3 {
 		for _, at := range https {
 			counted++
-			eventually(ctx, t, http.MethodPost, at, fmt.Sprint(counted))
+			expect(ctx, t, http.MethodPost, at, fmt.Sprint(counted))
 		}
 	}
 	for _, at := range https {
-		eventually(ctx, t, http.MethodGet, at, "9")
+		expect(ctx, t, http.MethodGet, at, "9")
 	}
 
 	nodes[1].end(t, syscall.SIGKILL)
 	nodes[1] = start(1)
 	for _, at := range https {
-		eventually(ctx, t, http.MethodGet, at, "9")
+		expect(ctx, t, http.MethodGet, at, "9")
 	}
 	for i, n := range nodes {
 		if code := n.end(t, syscall.SIGTERM); code != 0 {
@@ -117,26 +118,26 @@ func (p *process) end(t *testing.T, sig syscall.Signal) int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// eventually asks until the answer is 200; what was not counted may be asked
-// for again, what may have been must not be.
-func eventually(ctx context.Context, t *testing.T, method, at, want string) {
+// expect repeats a request until its status is 200, and checks the body. A POST with an unknown outcome
+// is not repeated, because it may have been counted.
+func expect(ctx context.Context, t *testing.T, method, at, want string) {
 	t.Helper()
-	for {
+	err := eventually.Every(ctx, 50*time.Millisecond, func() error {
 		code, body, err := ask(ctx, method, "http://"+at+"/")
 		switch {
-		case err == nil && code == http.StatusOK:
-			if body != want {
-				t.Fatalf("%s at %s: %q, want %q", method, at, body, want)
-			}
-			return
-		case err == nil && code == http.StatusGatewayTimeout && method == http.MethodPost:
+		case err != nil:
+			return err
+		case code == http.StatusGatewayTimeout && method == http.MethodPost:
 			t.Fatalf("%s at %s: %s", method, at, body)
+		case code != http.StatusOK:
+			return fmt.Errorf("status %d: %q", code, body)
+		case body != want:
+			t.Fatalf("%s at %s: %q, want %q", method, at, body, want)
 		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%v; %s at %s: last answer %d %q, %v", context.Cause(ctx), method, at, code, body, err)
-		case <-time.After(50 * time.Millisecond): // not up yet, or no leader yet: ask again
-		}
+		return nil
+	})
+	if err != nil {
+		t.Fatalf("%s at %s: %v", method, at, err)
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -108,16 +109,6 @@ func startNode(t *testing.T, network *transport.Memory, i int, fs *crashfs.FS) (
 	return h, nil
 }
 
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("not within 20s: ", what)
-		}
-	}
-}
-
 // TestLeaderWhoseDiskStalls: others lead within seconds, the member says what is the
 // matter with it, ends when it is told to, and can be started again.
 func TestLeaderWhoseDiskStalls(t *testing.T) {
@@ -151,7 +142,7 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	old.stall()
 	written := make(chan error, 1)
 	go func() { written <- propose(old) }()
-	eventually(t, "another member leads", func() bool {
+	eventually.True(t, "another member leads", func() bool {
 		l := other.Glance().Leader
 		return l != 0 && l != old.cfg.Self.NodeID
 	})
@@ -164,7 +155,7 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	if !told() {
 		t.Errorf("reasons %v, want disk_stalled", old.Why())
 	}
-	eventually(t, "the member finds that it can't follow", func() bool { return old.live.view.Load().CutOff })
+	eventually.True(t, "the member finds that it can't follow", func() bool { return old.live.view.Load().CutOff })
 	if l := old.Glance().Leader; l != 0 {
 		t.Errorf("clients who need a leader are told of %s, and stay", l)
 	}
@@ -184,12 +175,12 @@ func TestLeaderWhoseDiskStalls(t *testing.T) {
 	close(old.works)
 	old.works = nil
 	var again *testNode
-	eventually(t, "the directory is released once the disk works", func() (ok bool) {
+	eventually.True(t, "the directory is released once the disk works", func() (ok bool) {
 		h, err := startNode(t, network, at+1, old.fs)
 		again = h
 		return err == nil
 	})
-	eventually(t, "the member has caught up", func() bool { return again.machine.n.Load() == other.machine.n.Load() })
+	eventually.True(t, "the member has caught up", func() bool { return again.machine.n.Load() == other.machine.n.Load() })
 }
 
 // TestCloseOnSlowDisk: closing syncs the log more than once. A disk that takes less than

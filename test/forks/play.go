@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -124,16 +125,19 @@ func (st *runner) startThree(dir string) uint64 {
 
 // until waits until ok returns true, and aborts the scenario after the timeout.
 func (st *runner) until(what string, ok func() bool) {
-	for end := time.Now().Add(timeout); !ok(); st.pause(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			st.must(fmt.Errorf("not within %v: %s", timeout, what))
+	ctx, cancel := context.WithTimeoutCause(st.ctx, timeout, fmt.Errorf("timed out after %v", timeout))
+	defer cancel()
+	st.must(eventually.Every(ctx, 100*time.Millisecond, func() error {
+		if ok() {
+			return nil
 		}
 		for _, n := range st.nodes {
 			if n.ExitCode() == 2 {
 				st.must(fmt.Errorf("%s did not start: %s", n.Name, n.exitMessage()))
 			}
 		}
-	}
+		return fmt.Errorf("waiting until %s", what)
+	}))
 }
 
 // repeat calls check repeatedly for the duration d.

@@ -2,6 +2,7 @@
 package eventually
 
 import (
+	"context"
 	"errors"
 	"time"
 )
@@ -42,6 +43,22 @@ func Within(timeout time.Duration, try func() error) error {
 	for began := time.Now(); ; time.Sleep(min(5*time.Millisecond+time.Since(began)/10, time.Second)) {
 		if err := try(); err == nil || time.Since(began) >= timeout {
 			return err
+		}
+	}
+}
+
+// Every calls try at a fixed interval until it returns nil. If ctx ends first, Every returns the cause and the
+// last error of try. It is for callers that measure the wait, or look for a state that passes quickly.
+func Every(ctx context.Context, interval time.Duration, try func() error) error {
+	for {
+		err := try()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(context.Cause(ctx), err)
+		case <-time.After(interval):
 		}
 	}
 }

@@ -9,15 +9,18 @@
 package testproc
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // Process is a program that can be started several times, one run after another. Only one
@@ -27,8 +30,9 @@ type Process struct {
 	Log string   // path of a file for the output of all runs
 	Env []string // variables to add to the environment, see CleanEnv
 
-	cmd  *exec.Cmd     // of the last run; nil before the first
-	done chan struct{} // closed when the last run has ended
+	cmd      *exec.Cmd     // of the last run; nil before the first
+	done     chan struct{} // closed when the last run has ended
+	logStart int64         // offset in Log of the output of the last run
 }
 
 // Start starts the program. The previous run must have ended.
@@ -38,6 +42,9 @@ func (p *Process) Start(program string, args ...string) error {
 		return err
 	}
 	defer func() { _ = log.Close() }() // the process has its own copy
+	if p.logStart, err = log.Seek(0, io.SeekEnd); err != nil {
+		return err
+	}
 	cmd, done := exec.Command(program, args...), make(chan struct{})
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = append(CleanEnv(os.Environ()), p.Env...)
@@ -152,20 +159,18 @@ func (p *Process) Alive() error {
 // last error of ready. If one of the processes ends, it returns an error with
 // that process's output.
 func Await(ctx context.Context, ready func() error, ps ...*Process) error {
-	for {
+	var ended error
+	err := eventually.Every(ctx, 10*time.Millisecond, func() error {
 		err := ready()
-		if err == nil {
-			return nil
-		}
 		for _, p := range ps {
-			if dead := p.Alive(); dead != nil {
-				return dead
+			if err != nil && ended == nil {
+				ended = p.Alive()
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return errors.Join(ctx.Err(), err)
-		case <-time.After(10 * time.Millisecond): // poll again
+		if ended != nil {
+			return nil
 		}
-	}
+		return err
+	})
+	return cmp.Or(ended, err)
 }

@@ -73,7 +73,7 @@ users: [{name: test, user: {token: admin}}]`, apiURL, ca.File), 0o600))
 		"--tls-cert-file="+own.Cert, "--tls-private-key-file="+own.Key, "--token-auth-file="+k.dir+"/tokens",
 		"--service-account-issuer=https://"+apiHost, "--service-account-key-file="+own.Cert, "--service-account-signing-key-file="+own.Key,
 		"--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/16", "--disable-admission-plugins=TaintNodesByCondition")
-	eventually(t, func() error { return k.call("GET", "/readyz", "", nil) })
+	await(t, func() error { return k.call("GET", "/readyz", "", nil) })
 	common := []string{"--kubeconfig=" + config, "--leader-elect=false", "--secure-port=0"}
 	k.start("kube-scheduler", common...)
 	k.start("kube-controller-manager", append(common, "--flex-volume-plugin-dir="+k.dir+"/plugins", "--pvclaimbinder-sync-period=3s",
@@ -123,7 +123,7 @@ func (k *kubernetes) createInfrastructure() {
 				"schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]}}`, strings.ToLower(kind)+"s", group, kind)
 		}
 	}
-	eventually(k.t, func() error { // the API server needs a moment to serve new kinds
+	await(k.t, func() error { // the API server needs a moment to serve new kinds
 		_, err := try("", "kubectl", "get", "certificates,issuers,podmonitors,servicemonitors,prometheusrules")
 		return err
 	})
@@ -150,7 +150,7 @@ func (k *kubernetes) call(method, path, body string, out any) error {
 // watch calls f for each object at path and for each change, until the test ends.
 func watch[T any](k *kubernetes, path string, f func(object T, deleted bool)) {
 	var body io.ReadCloser
-	eventually(k.t, func() (err error) { // the API server refuses watches until its cache is filled
+	await(k.t, func() (err error) { // the API server refuses watches until its cache is filled
 		body, err = k.open("GET", path+"?watch=1", "")
 		return err
 	})

@@ -20,6 +20,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -103,15 +104,12 @@ func read(t *testing.T, file string) string {
 	return string(b)
 }
 
-// eventually waits until f returns nil.
-func eventually(t *testing.T, f func() error) {
+// await waits until f returns nil. A rollout can take longer than [eventually.Timeout].
+func await(t *testing.T, f func() error) {
 	t.Helper()
-	for start := time.Now(); ; time.Sleep(300 * time.Millisecond) {
-		if err := f(); err == nil || time.Since(start) > 3*time.Minute {
-			check(t, err)
-			return
-		}
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	defer cancel()
+	check(t, eventually.Every(ctx, 300*time.Millisecond, f))
 }
 
 // sleep waits for d. It returns false if ctx ends first.

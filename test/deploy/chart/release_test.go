@@ -113,7 +113,7 @@ func (r *release) call(ip, method, path, body string, out any) error {
 func (r *release) settle(members, voters int) (st cluster.Status) {
 	r.t.Helper()
 	start := time.Now()
-	eventually(r.t, func() error {
+	await(r.t, func() error {
 		var set struct {
 			Metadata metadata
 			Status   struct{ ObservedGeneration, Replicas, ReadyReplicas, UpdatedReplicas int }

@@ -76,7 +76,7 @@ func rolloutsWithoutHelm(t *testing.T, r *release) {
 	r.change(3, 3, func() {
 		needed := r.pods()["muster-2"]
 		r.kubectl("rollout restart statefulset muster")
-		eventually(t, func() error {
+		await(t, func() error {
 			if !strings.Contains(needed.process.Output(), "no quorum without this one") {
 				return fmt.Errorf("muster-2 does not wait:\n%s", needed.process.LastLines(5))
 			}

@@ -47,7 +47,7 @@ func (r *release) scale(n int) { r.kubectl(fmt.Sprint("scale statefulset muster 
 // muster runs a command of muster in pod 0 until it succeeds, and returns its output.
 func (r *release) muster(args ...string) (out string) {
 	r.t.Helper()
-	eventually(r.t, func() (err error) {
+	await(r.t, func() (err error) {
 		out, err = r.pods()["muster-0"].exec(append([]string{"muster"}, args...)...)
 		return err
 	})
@@ -56,7 +56,7 @@ func (r *release) muster(args ...string) (out string) {
 
 // awaitRecord waits until the Secret has the ID of the cluster.
 func (r *release) awaitRecord() {
-	eventually(r.t, func() error {
+	await(r.t, func() error {
 		var s struct{ Data map[string][]byte }
 		err := r.k.call("GET", "/api/v1/namespaces/"+r.namespace+"/secrets/muster-cluster", "", &s)
 		if err == nil && string(s.Data["cluster-id"]) != r.id.String() {
@@ -69,7 +69,7 @@ func (r *release) awaitRecord() {
 // awaitReason waits until the named pod reports a reason with the given code.
 func (r *release) awaitReason(name, code string) {
 	r.t.Helper()
-	eventually(r.t, func() error {
+	await(r.t, func() error {
 		c := r.pods()[name]
 		if c == nil {
 			return fmt.Errorf("there is no pod %s", name)
@@ -88,7 +88,7 @@ func (r *release) awaitSetAside(name string, n int) {
 	r.t.Helper()
 	var claim struct{ Metadata metadata }
 	check(r.t, r.k.call("GET", "/api/v1/namespaces/"+r.namespace+"/persistentvolumeclaims/data-"+name, "", &claim))
-	eventually(r.t, func() error {
+	await(r.t, func() error {
 		dirs, err := filepath.Glob(filepath.Join(r.k.dir, claim.Metadata.UID, "data.removed-*"))
 		if err == nil && len(dirs) != n {
 			err = fmt.Errorf("%s has the directories %q of removed members, want %d", name, dirs, n)
@@ -233,7 +233,7 @@ func upgradeWithTLS(t *testing.T, r *release) {
 	config.ServerName, config.Certificates = "localhost", []tls.Certificate{cert}
 	r.scheme, r.client.Transport = "https", &http.Transport{TLSClientConfig: config}
 	r.settle(3, 3)
-	eventually(t, func() error {
+	await(t, func() error {
 		if out := r.muster("status", "--output=json"); strings.Contains(out, `"err"`) {
 			return fmt.Errorf("members can't reach each other's client port:\n%s", out)
 		}
@@ -242,7 +242,7 @@ func upgradeWithTLS(t *testing.T, r *release) {
 
 	renewed := r.issueCertificates(authorities)
 	for _, c := range r.pods() {
-		eventually(t, func() error {
+		await(t, func() error {
 			conn, err := tls.Dial("tcp", c.ip+":2379", config)
 			if err != nil {
 				return err
@@ -267,7 +267,7 @@ func upgradeWithTLS(t *testing.T, r *release) {
 	evict := func(name string) error {
 		return r.k.call("POST", "/api/v1/namespaces/tls/pods/"+name+"/eviction", fmt.Sprintf(`{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, name), nil)
 	}
-	eventually(t, func() error { return evict("muster-0") })
+	await(t, func() error { return evict("muster-0") })
 	if err := evict("muster-1"); err == nil || !strings.Contains(err.Error(), "disruption budget") {
 		t.Errorf("the eviction of a second pod returned %v, want a refusal", err)
 	}

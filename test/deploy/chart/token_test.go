@@ -21,7 +21,7 @@ func (r *release) followNotes() *tls.Config {
 	notes := run(t, "", "helm", "get", "notes", "muster", "-n", r.namespace)
 	script := regexp.MustCompile(`export MUSTER_TOKEN=.*\n.*`).FindString(notes)
 	script = strings.ReplaceAll(script, "127.0.0.1", r.pods()["muster-0"].ip)
-	eventually(t, func() error {
+	await(t, func() error {
 		_, err := try(script, "env", "-C", dir, "sh", "-ec", `PATH=$CHART_TEST_DIR/bin:$PATH; eval "$(cat)"`)
 		return err
 	})
@@ -39,7 +39,7 @@ func (r *release) useTLS(config *tls.Config) {
 // awaitTokenMode waits until the cluster reports that the given ports are protected by the token.
 func (r *release) awaitTokenMode(ports ...string) {
 	r.t.Helper()
-	eventually(r.t, func() error {
+	await(r.t, func() error {
 		var status struct {
 			Protection map[string]struct{ Mode string }
 		}

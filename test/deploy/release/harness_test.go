@@ -7,6 +7,7 @@ package release_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,12 +20,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
-const (
-	version  = muster.Version
-	patience = 2 * time.Minute
-)
+const version = muster.Version
 
 // repository is the root of the checkout.
 var repository, _ = filepath.Abs("../../..")
@@ -77,17 +76,15 @@ func writeFile(t *testing.T, path, content string) {
 }
 
 // await calls probe until it succeeds with a result that contains want, and returns that result.
-func await(t *testing.T, want string, probe func() (string, error)) string {
+func await(t *testing.T, want string, probe func() (string, error)) (out string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
-		out, err := probe()
-		if err == nil && strings.Contains(out, want) {
-			return out
+	eventually.NoError(t, fmt.Sprintf("the output contains %q", want), func() (err error) {
+		if out, err = probe(); err != nil || !strings.Contains(out, want) {
+			return errors.Join(err, fmt.Errorf("the output is:\n%s", out))
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %q: %v\n%s", want, err, out)
-		}
-	}
+		return nil
+	})
+	return out
 }
 
 // command returns a probe that runs a program.

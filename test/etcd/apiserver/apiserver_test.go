@@ -53,7 +53,7 @@ func testHealth(t *testing.T, ms *members, s *server) {
 			t.Errorf("%s is not alive", m.name)
 		}
 	}
-	eventually(t, "the server knows how large the members' stores are", 30*time.Second, func() bool { return s.metric("apiserver_storage_size_bytes") > 0 })
+	await(t, "the server knows how large the members' stores are", 30*time.Second, func() bool { return s.metric("apiserver_storage_size_bytes") > 0 })
 }
 
 // testFeatures checks which etcd features the API server detected. The API server silently

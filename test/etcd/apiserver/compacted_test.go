@@ -30,7 +30,7 @@ func testCompacted(t *testing.T, ms *members, s *server) {
 		_, err = maps.List(ctx, meta.ListOptions{Limit: 100, Continue: first.Continue})
 		return apierrors.IsResourceExpired(err)
 	}
-	eventually(t, "the server compacts", 6*compaction+time.Minute, compacted)
+	await(t, "the server compacts", 6*compaction+time.Minute, compacted)
 	if after := ms.all[0].metric("etcd_debugging_mvcc_compact_revision"); after == before {
 		t.Errorf("410, but the members' compact revision is %s as before", after)
 	}

@@ -40,7 +40,7 @@ func testDefinitions(t *testing.T, _ *members, s *server) {
 			"spec": map[string]any{"length": int64(length)},
 		}}
 	}
-	eventually(t, "the kind is there", 2*time.Minute, func() bool {
+	await(t, "the kind is there", 2*time.Minute, func() bool {
 		_, err := boats.Create(ctx, boat(0, 1), meta.CreateOptions{})
 		return err == nil || apierrors.IsAlreadyExists(err)
 	})
@@ -76,7 +76,7 @@ func testDefinitions(t *testing.T, _ *members, s *server) {
 	}); err != nil || seen[watch.Added] != n || seen[watch.Modified] < n {
 		t.Errorf("told %v of the boats: %v", seen, err)
 	}
-	eventually(t, "the kind is gone", 2*time.Minute, func() bool {
+	await(t, "the kind is gone", 2*time.Minute, func() bool {
 		_, err := kinds.Get(ctx, "boats.example.com", meta.GetOptions{})
 		return apierrors.IsNotFound(err)
 	})

@@ -61,7 +61,7 @@ func testFaults(t *testing.T, ms *members, s *server) {
 				t.Fatal(err)
 			}
 			holds(t, "the list", list.Items, w.acked)
-			eventually(t, "the informer has been told of all of it", 2*time.Minute, func() bool {
+			await(t, "the informer has been told of all of it", 2*time.Minute, func() bool {
 				for name, value := range w.acked {
 					if m, err := told.Get(name); err != nil || m.Data["k0"] != value {
 						return false
@@ -185,7 +185,7 @@ func (w *writes) sees(t *testing.T, n int) {
 		return len(w.acked)
 	}
 	before := count()
-	eventually(t, "writes go on", 3*time.Minute, func() bool { return count() >= before+n })
+	await(t, "writes go on", 3*time.Minute, func() bool { return count() >= before+n })
 }
 
 func (w *writes) end() int {

@@ -110,7 +110,7 @@ func testEvents(t *testing.T, _ *members, s *server) {
 		t.Fatal(err)
 	}
 	defer w.Stop()
-	eventually(t, "the events are over", 5*time.Minute, func() bool {
+	await(t, "the events are over", 5*time.Minute, func() bool {
 		list, err := events.List(ctx, meta.ListOptions{})
 		if err != nil {
 			t.Fatal(err)

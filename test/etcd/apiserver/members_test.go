@@ -75,7 +75,7 @@ var probe = &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{Di
 
 // ready waits as kubelet does.
 func (m *member) ready() {
-	eventually(m.t, m.name+" is ready", 2*time.Minute, func() bool {
+	await(m.t, m.name+" is ready", 2*time.Minute, func() bool {
 		_, ok := fetch(probe, "http://"+m.probes+"/readyz")
 		return ok
 	})
@@ -95,7 +95,7 @@ func (m *member) metric(name string) string {
 // leader waits until the cluster has a leader, and returns the leader.
 func (ms *members) leader() *member {
 	var is *member
-	eventually(ms.t, "there is a leader", time.Minute, func() bool {
+	await(ms.t, "there is a leader", time.Minute, func() bool {
 		for _, m := range ms.all {
 			if m.cmd != nil && m.metric("etcd_server_is_leader") == "1" {
 				is = m

@@ -41,7 +41,7 @@ func TestMigration(t *testing.T) {
 			return err
 		})
 		created += n
-		eventually(t, "the informer has all objects", time.Minute, func() bool { return len(informer.GetStore().ListKeys()) == created })
+		await(t, "the informer has all objects", time.Minute, func() bool { return len(informer.GetStore().ListKeys()) == created })
 	}
 	create(*objects)
 	const cacheLists = "apiserver_watch_cache_initializations_total"
@@ -63,7 +63,7 @@ func TestMigration(t *testing.T) {
 	for _, m := range old.all {
 		m.end(syscall.SIGKILL)
 	}
-	eventually(t, "kube-apiserver writes again", time.Minute, func() bool {
+	await(t, "kube-apiserver writes again", time.Minute, func() bool {
 		_, err := s.client.CoreV1().ConfigMaps("moved").Update(context.Background(), configMap("m0", "changed"), meta.UpdateOptions{})
 		return err == nil
 	})

@@ -1,15 +1,20 @@
 package apiserver
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/wait"
 )
 
 // process is a program that is started, ended and started again, with the same
@@ -78,16 +83,32 @@ func (p *process) tail() string {
 	return string(text[max(0, len(text)-4000):])
 }
 
-// addrs returns n free addresses on this machine.
+// addrs reserves n addresses on this machine until the test ends. As in muster's package loopback, a socket
+// is bound to each and does not listen. Only Linux lets a server bind such an address.
 func addrs(t *testing.T, n int) []string {
 	var out []string
 	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
+		syscall.ForkLock.RLock()
+		fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+		if err == nil {
+			syscall.CloseOnExec(fd)
+		}
+		syscall.ForkLock.RUnlock()
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer l.Close()
-		out = append(out, l.Addr().String())
+		if runtime.GOOS == "linux" {
+			t.Cleanup(func() { syscall.Close(fd) })
+		} else {
+			defer syscall.Close(fd)
+		}
+		reuseErr := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1)
+		bindErr := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
+		bound, err := syscall.Getsockname(fd)
+		if err = errors.Join(reuseErr, bindErr, err); err != nil {
+			t.Fatal(err)
+		}
+		out = append(out, fmt.Sprint("127.0.0.1:", bound.(*syscall.SockaddrInet4).Port))
 	}
 	return out
 }
@@ -104,12 +125,11 @@ func fetch(c *http.Client, url string) (string, bool) {
 	return string(text), err == nil && resp.StatusCode == http.StatusOK
 }
 
-// eventually waits for a state.
-func eventually(t *testing.T, what string, within time.Duration, is func() bool) {
+// await waits for a state. This module does not depend on muster, so it uses Kubernetes' own polling.
+func await(t *testing.T, what string, within time.Duration, is func() bool) {
 	t.Helper()
-	for began := time.Now(); !is(); time.Sleep(100 * time.Millisecond) {
-		if time.Since(began) > within {
-			t.Fatalf("not within %v: %s", within, what)
-		}
+	done := func(context.Context) (bool, error) { return is(), nil }
+	if wait.PollUntilContextTimeout(context.Background(), 100*time.Millisecond, within, true, done) != nil {
+		t.Fatalf("not within %v: %s", within, what)
 	}
 }

@@ -92,7 +92,7 @@ func buildServer(t *testing.T) string {
 func (s *server) get(path string) (string, bool) { return fetch(s.http, s.config.Host+path) }
 
 func (s *server) ready() {
-	eventually(s.t, "kube-apiserver is ready", 3*time.Minute, func() bool {
+	await(s.t, "kube-apiserver is ready", 3*time.Minute, func() bool {
 		_, ok := s.get("/readyz")
 		return ok
 	})

@@ -2,7 +2,6 @@ package clients
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -118,17 +118,7 @@ func patience(t *testing.T) context.Context {
 // again retries an idempotent operation until it succeeds. clientv3 doesn't retry a write
 // that was interrupted by a member's failure.
 func again(ctx context.Context, do func() error) error {
-	for {
-		err := do()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("no success in time: %w", err)
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
+	return eventually.Every(ctx, 50*time.Millisecond, do)
 }
 
 // put is repeated until it is known to have happened.

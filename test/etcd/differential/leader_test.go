@@ -38,7 +38,7 @@ func TestMoveLeader(t *testing.T) {
 	p.killLast(2)
 	remove := Step{Method: "Cluster/MemberRemove", Req: &pb.MemberRemoveRequest{ID: selfID + 2}}
 	for i, s := range sessions {
-		if err := s.eventually(func() (bool, error) { // a server may take a while to see that it is down
+		if err := await(callTimeout, func() (bool, error) { // a server may take a while to see that it is down
 			return s.play(remove).Err == nil, nil
 		}); err != nil {
 			t.Fatalf("%s: remove the member that is down: %v", p.kinds[i].Name, err)

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -67,20 +67,23 @@ func (p *pair) settled(i int) error {
 			return err
 		}
 	}
-	cluster := pb.NewClusterClient(p.conns[i][0])
-	for end := time.Now().Add(system.Patience); p.size > 1; time.Sleep(100 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
-		defer cancel()
-		added, err := cluster.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.3:1"}, IsLearner: true})
-		if err == nil {
-			_, err = cluster.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: added.Member.ID})
-			return err
-		}
-		if time.Now().After(end) {
-			return err
-		}
+	if p.size == 1 {
+		return nil
 	}
-	return nil
+	cluster := pb.NewClusterClient(p.conns[i][0])
+	ctx, cancel := context.WithTimeout(context.Background(), system.Patience+callTimeout)
+	defer cancel()
+	var added *pb.MemberAddResponse
+	err := eventually.Within(system.Patience, func() (err error) {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		added, err = cluster.MemberAdd(ctx, &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.3:1"}, IsLearner: true})
+		return err
+	})
+	if err == nil {
+		_, err = cluster.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: added.Member.ID})
+	}
+	return err
 }
 
 // countsLeases waits until the remaining time of a lease is known.
@@ -101,17 +104,15 @@ func countsLeases(conn *grpc.ClientConn) error {
 // storageIsNew waits until a member reports its final storage version. For some
 // seconds etcd may report that of an older release.
 func storageIsNew(conn *grpc.ClientConn) error {
-	for end := time.Now().Add(system.Patience); ; time.Sleep(20 * time.Millisecond) {
+	return eventually.Within(system.Patience, func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
 		st, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
-		cancel()
-		if err != nil || st.StorageVersion == storageVersion {
-			return err
+		if err == nil && st.StorageVersion != storageVersion {
+			err = fmt.Errorf("the storage's version is still %s", st.StorageVersion)
 		}
-		if time.Now().After(end) {
-			return fmt.Errorf("the storage's version is still %s", st.StorageVersion)
-		}
-	}
+		return err
+	})
 }
 
 // storageVersion is the version that both systems report.

@@ -17,6 +17,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // A Lock and a Campaign wait for those who came before. Such a call is begun by
@@ -54,7 +56,7 @@ func (s *session) begin(step Step) Answer {
 		p.answer = callOn(ctx, conn, step)
 		close(p.done)
 	}()
-	return Answer{Err: s.eventually(func() (bool, error) {
+	return Answer{Err: await(callTimeout, func() (bool, error) {
 		if p.ended() {
 			return true, nil
 		}
@@ -147,7 +149,7 @@ func (s *session) abandon(step Step) Answer {
 	}
 	p.end()
 	delete(s.pending, step.Pending)
-	return Answer{Err: s.eventually(func() (bool, error) {
+	return Answer{Err: await(callTimeout, func() (bool, error) {
 		kvs, err := s.keys(p.key, nil)
 		return len(kvs.GetKvs()) == 0, err
 	})}
@@ -159,14 +161,17 @@ func (s *session) keys(key, end []byte) (*pb.RangeResponse, error) {
 	return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: key, RangeEnd: end})
 }
 
-// eventually polls a condition until it is true.
-func (s *session) eventually(is func() (bool, error)) error {
-	for end := time.Now().Add(callTimeout); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		if ok, err := is(); ok || err != nil {
-			return err
+// await waits until is returns true or an error, and returns that error.
+func await(timeout time.Duration, is func() (bool, error)) error {
+	var failure error
+	err := eventually.Within(timeout, func() error {
+		var ok bool
+		if ok, failure = is(); !ok && failure == nil {
+			return errors.New("it never came about")
 		}
-	}
-	return errors.New("it never came about")
+		return nil
+	})
+	return cmp.Or(failure, err)
 }
 
 // observer is an Observe stream.
@@ -250,7 +255,7 @@ func (s *session) lead(step Step) error {
 
 // moveTo transfers leadership to a member, as root.
 func (s *session) moveTo(to uint64) error {
-	return s.eventually(func() (bool, error) {
+	return await(callTimeout, func() (bool, error) {
 		for _, conn := range s.conns {
 			st, err := s.statusOf(conn)
 			if err != nil {
@@ -277,7 +282,7 @@ func (s *session) moveTo(to uint64) error {
 // untilLed waits until all members report this one as the leader.
 func (s *session) untilLed(by uint64) error {
 	for _, conn := range s.conns {
-		if err := s.eventually(func() (bool, error) {
+		if err := await(callTimeout, func() (bool, error) {
 			st, err := s.statusOf(conn)
 			return st.GetLeader() == by, err
 		}); err != nil {

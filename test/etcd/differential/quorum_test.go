@@ -10,12 +10,12 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/test/etcd/internal/system"
 )
 
@@ -95,15 +95,13 @@ func (s *session) atOnce(steps []Step) []Answer {
 
 // untilLeaderless returns when the member knows that it has no leader.
 func (s *session) untilLeaderless() error {
-	for end := time.Now().Add(system.Patience); ; time.Sleep(20 * time.Millisecond) {
+	return eventually.Within(system.Patience, func() error {
 		st, err := s.statusOf(s.conn)
 		if err == nil && st.Leader == 0 {
 			return nil
 		}
-		if time.Now().After(end) {
-			return errors.Join(errors.New("it still has a leader"), err)
-		}
-	}
+		return errors.Join(errors.New("it still has a leader"), err)
+	})
 }
 
 // led begins a watch whose client requires a leader, or doesn't.

@@ -154,16 +154,10 @@ func (s *session) answerTo(step Step) Answer {
 func (s *session) untilGone(r *pb.LeaseTimeToLiveRequest) error {
 	ctx, cancel := context.WithTimeout(s.context("root"), time.Minute)
 	defer cancel()
-	for {
+	return await(time.Minute, func() (bool, error) {
 		resp, err := pb.NewLeaseClient(s.conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
-		if err != nil {
-			return err
-		}
-		if !slices.ContainsFunc(resp.Leases, func(l *pb.LeaseStatus) bool { return l.ID == r.ID }) {
-			return nil
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
+		return !slices.ContainsFunc(resp.GetLeases(), func(l *pb.LeaseStatus) bool { return l.ID == r.ID }), err
+	})
 }
 
 // context returns a context with the user's token. For a user without one, it has a

@@ -69,7 +69,7 @@ func get[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-func eventually(t *testing.T, check func(context.Context) error) {
+func await(t *testing.T, check func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), system.Patience)
 	defer cancel()
@@ -132,7 +132,7 @@ func (c cluster) client(user string) *clientv3.Client {
 func (c cluster) killLeader() {
 	client := c.client("")
 	leader := func() (found *system.Member) {
-		eventually(c.t, func(ctx context.Context) error {
+		await(c.t, func(ctx context.Context) error {
 			for _, found = range c.Members {
 				if !found.Running() {
 					continue

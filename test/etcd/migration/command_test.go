@@ -31,7 +31,7 @@ func (c cluster) migrate(args ...string) *command {
 // await waits until the command has printed text.
 func (cmd *command) await(text string) {
 	cmd.c.t.Helper()
-	eventually(cmd.c.t, func(context.Context) error {
+	await(cmd.c.t, func(context.Context) error {
 		if out := cmd.Output(); !strings.Contains(out, text) {
 			return errors.New(out)
 		}
@@ -68,7 +68,7 @@ func differs(st status) bool { return st.Difference != "" && !st.Agrees }
 
 func (c cluster) awaitStatus(ok func(status) bool) {
 	c.t.Helper()
-	eventually(c.t, func(context.Context) error {
+	await(c.t, func(context.Context) error {
 		cmd := c.migrate("status", "-o", "json")
 		<-cmd.Done()
 		var st status

@@ -51,7 +51,7 @@ func startWriter(t *testing.T, client *clientv3.Client) *writer {
 func (w *writer) await(c cluster) {
 	w.t.Helper()
 	client, revision := c.client("root"), w.revision.Load()+20
-	eventually(w.t, func(ctx context.Context) error {
+	await(w.t, func(ctx context.Context) error {
 		_, err := client.Get(ctx, "k", clientv3.WithRev(revision))
 		return err
 	})
@@ -80,7 +80,7 @@ func putMany(t *testing.T, client *clientv3.Client, format string, n int, opts .
 		for ; i < n && len(ops) < 100; i++ {
 			ops = append(ops, clientv3.OpPut(fmt.Sprintf(format, i), "v", opts...))
 		}
-		eventually(t, func(ctx context.Context) error {
+		await(t, func(ctx context.Context) error {
 			_, err := client.Txn(ctx).Then(ops...).Commit()
 			return err
 		})
@@ -90,7 +90,7 @@ func putMany(t *testing.T, client *clientv3.Client, format string, n int, opts .
 // retry runs a command until it succeeds, because an election may be in progress.
 func (c cluster) retry(args ...string) {
 	c.t.Helper()
-	eventually(c.t, func(context.Context) error {
+	await(c.t, func(context.Context) error {
 		if out, err := exec.Command(c.Members[0].Binary(), append(args, "--endpoint="+c.list())...).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -114,7 +114,7 @@ func TestLiveMoveSurvivesKilledLeaders(t *testing.T) {
 	muster.killLeader()
 	w.await(muster)
 	onMuster := watch(muster.client(""))
-	eventually(t, func(ctx context.Context) error {
+	await(t, func(ctx context.Context) error {
 		_, err := source.Delete(ctx, "large/", clientv3.WithPrefix())
 		return err
 	})
@@ -159,7 +159,7 @@ func TestLiveMoveCarriesLeasesUsersAndCompactions(t *testing.T) {
 	get(source.Compact(ctx, compacted, clientv3.WithCompactPhysical()))(t)
 	must(t, m.Start())
 	must(t, m.WaitReady())
-	eventually(t, func(context.Context) error {
+	await(t, func(context.Context) error {
 		if out := muster.muster("migrate", "status"); !strings.Contains(out, fmt.Sprint("yes, compared at revision ", compacted)) {
 			return errors.New(out)
 		}
