@@ -100,8 +100,7 @@ func addAsKubeadm(t *testing.T, c *clientv3.Client, ms []*member, m *member, bet
 // IDs that MemberAdd returned, even after a restart.
 func TestAddAsKubeadm(t *testing.T) {
 	t.Parallel()
-	first := newMember(t, "n1", "--single")
-	first.start()
+	first := startSingle(t, "n1")
 	ready(t, first)
 	ms := []*member{first}
 	c := dial(t, first)

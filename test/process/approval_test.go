@@ -48,8 +48,7 @@ func awaitAdvice(t *testing.T, text string, ms ...*member) {
 // member that has lost its disk.
 func TestJoinNeedsApproval(t *testing.T) {
 	t.Parallel()
-	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
-	n1.start()
+	n1 := startSingle(t, "n1", "--bcrypt-cost", "4")
 	ready(t, n1)
 	enableRoot(t, n1)
 

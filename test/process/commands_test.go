@@ -143,8 +143,7 @@ func TestCommandsWithoutAQuorum(t *testing.T) {
 // When the lock is taken away, neither its command nor a child of that command runs on.
 func TestLostLockEndsItsCommand(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, "a", "--single")
-	m.start()
+	m := startSingle(t, "a")
 	ready(t, m)
 	fifo := filepath.Join(t.TempDir(), "fifo")
 	if err := syscall.Mkfifo(fifo, 0o600); err != nil {

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cluster"
+	poll "github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	_ "github.com/musterhq/muster/server" // see testproc.Muster
@@ -53,13 +54,35 @@ type member struct {
 	binary string   // the program; this tree's muster at first
 }
 
-// newMember chooses ports and a directory; it starts nothing.
+// newMember reserves ports and chooses a directory; it starts nothing. It is for members whose addresses are
+// needed before they start, or that restart at the same addresses.
 func newMember(t *testing.T, name string, args ...string) *member {
 	t.Helper()
-	addrs, dir := loopback.Addrs(t, 2), t.TempDir()
+	addrs := loopback.Addrs(t, 2)
+	return memberAt(t, name, addrs[0], addrs[1], args)
+}
+
+// startSingle starts the only member of a new cluster on ports that the kernel chooses, and waits until it has
+// reported them. The ports are free for others when the process ends, so the member must not be restarted.
+func startSingle(t *testing.T, name string, args ...string) *member {
+	t.Helper()
+	m := memberAt(t, name, testproc.AnyPort, testproc.AnyPort, append([]string{"--single"}, args...))
+	m.start()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var err error
+	if m.client, m.peer, err = m.Addresses(ctx); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func memberAt(t *testing.T, name, client, peer string, args []string) *member {
+	t.Helper()
+	dir := t.TempDir()
 	return &member{
 		Process: testproc.Process{Log: filepath.Join(dir, "log")},
-		t:       t, name: name, dir: filepath.Join(dir, name), client: addrs[0], peer: addrs[1], args: args,
+		t:       t, name: name, dir: filepath.Join(dir, name), client: client, peer: peer, args: args,
 		binary: testproc.Muster(t),
 	}
 }
@@ -177,18 +200,8 @@ func (m *member) why() string {
 	return string(raw)
 }
 
-// eventually polls until ok returns true. The string describes the condition in the failure
-// message.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	end := time.Now().Add(patience)
-	for !ok() {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-		time.Sleep(20 * time.Millisecond) // a poll, not luck: the condition decides
-	}
-}
+// eventually waits until ok returns true. The string describes the condition in the failure message.
+var eventually = poll.True
 
 // ready waits until each member knows a leader and is in the same cluster.
 func ready(t *testing.T, ms ...*member) cluster.ClusterID {

@@ -9,8 +9,7 @@ import (
 
 // migrationSource starts a muster in the role of etcd. test/etcd/migration uses real etcd.
 func migrationSource(t *testing.T) *member {
-	source := newMember(t, "source", "--single")
-	source.start()
+	source := startSingle(t, "source")
 	ready(t, source)
 	return source
 }

@@ -170,8 +170,7 @@ func TestCredentialsAfterTheSwitch(t *testing.T) {
 	t.Parallel()
 	ca := testcert.New(t, "etcd")
 	pair := ca.Issue("source", -time.Hour, time.Hour)
-	source := newMember(t, "source", "--single", "--tls-cert", pair.Cert, "--tls-key", pair.Key, "--tls-ca", ca.File, "--tls-client-auth")
-	source.start()
+	source := startSingle(t, "source", "--tls-cert", pair.Cert, "--tls-key", pair.Key, "--tls-ca", ca.File, "--tls-client-auth")
 	m := newMember(t, "n1", "--single")
 	m.start()
 	from := []string{"--from", "https://" + source.client, "--cacert", ca.File, "--cert", pair.Cert, "--key", pair.Key}

@@ -19,8 +19,7 @@ import (
 // snapshotsOf returns a snapshot file for each value, in which the key "day" has that value.
 func snapshotsOf(t *testing.T, values ...string) (files []string) {
 	t.Helper()
-	m := newMember(t, "source", "--single")
-	m.start()
+	m := startSingle(t, "source")
 	defer m.Kill()
 	ready(t, m)
 	for _, value := range values {

@@ -60,8 +60,7 @@ func TestThreeNodeFormationTimesOut(t *testing.T) {
 // up all the same, and with no further proposal.
 func TestFirstAppendLostConnectionNotUp(t *testing.T) {
 	t.Parallel()
-	n1 := newMember(t, "n1", "--single")
-	n1.start()
+	n1 := startSingle(t, "n1")
 	ready(t, n1)
 	put(t, dial(t, n1), "a", "b")
 	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
@@ -138,8 +137,7 @@ func TestWrongClusterContact(t *testing.T) {
 		t.Fatalf("blue has %+v", s.Members)
 	}
 	// The same name, but two clusters: a node that sees both joins neither.
-	red2 := newMember(t, "red2", "--single", "--cluster", "red")
-	red2.start()
+	red2 := startSingle(t, "red2", "--cluster", "red")
 	ready(t, red2)
 	torn := newMember(t, "torn", "--join-only", "--cluster", "red", "--seeds", red.peer+","+red2.peer)
 	torn.start()
@@ -235,8 +233,7 @@ func TestStopIsNotLeave(t *testing.T) {
 // The last voter can't be removed.
 func TestRemoveLeaderSelfLastVoter(t *testing.T) {
 	t.Parallel()
-	n1 := newMember(t, "n1", "--single")
-	n1.start()
+	n1 := startSingle(t, "n1")
 	ready(t, n1)
 	out, code := muster(t, "leave", "--endpoint", n1.client)
 	if code == 0 || !strings.Contains(out, "only voter") {

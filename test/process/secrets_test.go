@@ -99,9 +99,8 @@ func TestPasswordsAndTokensStayOutOfFilesAndLogs(t *testing.T) {
 	for name, kind := range map[string]string{"simple": "simple", "jwt": "jwt,sign-method=HS256,priv-key=" + filepath.Join(dir, "jwt")} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := newMember(t, "n1", "--single", "--join-token-file", filepath.Join(dir, "token"), "--auth-token", kind,
+			m := startSingle(t, "n1", "--join-token-file", filepath.Join(dir, "token"), "--auth-token", kind,
 				"--bcrypt-cost", "4", "--log-level", "debug", "--warning-unary-request-duration", "1ns")
-			m.start()
 			ready(t, m)
 			c := dial(t, m)
 			ask(t, "add a user", func(ctx context.Context) (any, error) { return c.UserAdd(ctx, "ann", first) })

@@ -11,8 +11,7 @@ import (
 // savedSnapshot returns the path of a snapshot of a new cluster.
 func savedSnapshot(t *testing.T, name string) string {
 	t.Helper()
-	m, file := newMember(t, "n1", "--single"), filepath.Join(t.TempDir(), name)
-	m.start()
+	m, file := startSingle(t, "n1"), filepath.Join(t.TempDir(), name)
 	ready(t, m)
 	if out, code := muster(t, "snapshot", "save", file, "--endpoint", m.client); code != 0 {
 		t.Fatalf("exit code %d: %s", code, out)

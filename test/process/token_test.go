@@ -16,8 +16,7 @@ func TestJoinTokenFile(t *testing.T) {
 	if err := os.WriteFile(file, []byte(token+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n1 := newMember(t, "n1", "--single", "--join-token-file", file, "--log-level", "debug")
-	n1.start()
+	n1 := startSingle(t, "n1", "--join-token-file", file, "--log-level", "debug")
 	ready(t, n1)
 	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer, "--log-level", "debug")
 	n2.start()

@@ -89,3 +89,25 @@ func TestCleanEnv(t *testing.T) {
 		t.Errorf("kept %v", got)
 	}
 }
+
+func TestAddressesAreThoseOfTheLastRun(t *testing.T) {
+	p := shell(t, `echo 'INFO node started addr=127.0.0.1:1 client_addr=127.0.0.1:2 data_dir=d'`)
+	<-p.Done()
+	if client, peer, err := p.Addresses(t.Context()); err != nil || client != "127.0.0.1:2" || peer != "127.0.0.1:1" {
+		t.Errorf("first run: client %q, peer %q, %v", client, peer, err)
+	}
+	const line = `{"msg":"node started","addr":"127.0.0.1:3","client_addr":"127.0.0.1:4","data_dir":"d"}`
+	if err := p.Start("echo", line); err != nil {
+		t.Fatal(err)
+	}
+	<-p.Done()
+	if client, peer, err := p.Addresses(t.Context()); err != nil || client != "127.0.0.1:4" || peer != "127.0.0.1:3" {
+		t.Errorf("second run: client %q, peer %q, %v", client, peer, err)
+	}
+	if err := p.Start("echo", "the port is in use"); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := p.Addresses(t.Context()); err == nil || !strings.Contains(err.Error(), "the port is in use") {
+		t.Errorf("a run that fails: %v, want its output", err)
+	}
+}
