@@ -35,7 +35,7 @@ import (
 // Config configures a node. All fields must be valid. The node closes the fields whose
 // comments mark them as owned.
 type Config struct {
-	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger and Discovers
+	member.Config // Disk.Log and Disk.Machine are owned; Start sets Logger, Discovers and Surroundings
 
 	SnapshotRate    int64                                 // limit for sending snapshots, in bytes per second; 0: no limit
 	DiskSpace       func() (free, total int64, err error) // of the data directory, in bytes
@@ -161,6 +161,7 @@ func newNode(cfg Config) *Node {
 // close everything in cfg.
 func Start(cfg Config) (*Node, error) {
 	n := newNode(cfg)
+	n.cfg.Surroundings = n.surroundings
 	m, err := member.New(n.cfg.Config, (*runtime)(n))
 	if err != nil {
 		n.cancel(err)
@@ -251,7 +252,7 @@ func (n *Node) deliverEvents() {
 // logLevel returns the level at which an event is logged.
 func logLevel(e event.Event) slog.Level {
 	switch e := e.(type) {
-	case event.TwoClusters, event.ReformedTwice, event.DamageFound:
+	case event.TwoClusters, event.ReformedTwice, event.LogsDiffer, event.DamageFound:
 		return slog.LevelError
 	case event.Forming:
 		if slices.ContainsFunc(e.Reasons, diagnose.IsConflict) {
