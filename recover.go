@@ -45,6 +45,10 @@ type Inspection struct {
 	// there is no such evidence.
 	Outdated string `json:"outdated,omitempty"`
 	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
+
+	// Damage describes damage in the directory, or is "". The member repairs it when it starts after ForceNew.
+	// If its state machine lacks what that needs, Start fails; see [OpenRemains].
+	Damage string `json:"damage,omitempty"`
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -72,8 +76,8 @@ type Reformation struct {
 }
 
 // Inspect reads the data directory of a stopped node without changing its content. It needs no
-// state machine. Errors: ErrData if the directory is in use, damaged, or doesn't belong to
-// muster; ErrDisk.
+// state machine. Errors: ErrData if the directory is in use, doesn't belong to muster, or is so
+// damaged that the end of the log or the membership is unknown; ErrDisk.
 func Inspect(dir string) (Inspection, error) {
 	r, err := recovery.Inspect(dir, recovery.Options{})
 	return Inspection(r), classify(err)

@@ -115,7 +115,10 @@ func (n *Node) closeAll(cause error) error {
 	if hs := n.m.UnsavedHardState(); hs != nil && errors.Is(cause, errClosed) {
 		errs = append(errs, disk.Log.Append([]raftlog.Batch{{HardState: hs}}))
 	}
-	errs = append(errs, disk.Log.Close())
+	logErr := disk.Log.Close()
+	if errs = append(errs, logErr); logErr == nil {
+		n.saveLogEnd(cause)
+	}
 	n.writing.stop()
 	errs = append(errs, n.cfg.Dir.Close())        // last, because its lock protects the other files
 	errs = slices.DeleteFunc(errs, diskio.IsFull) // data that a full disk did not take was never acknowledged

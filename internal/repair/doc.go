@@ -4,11 +4,15 @@
 // first method in this list that applies is used:
 //
 //   - A damaged state machine is rebuilt from the member's snapshot and log.
+//   - A damaged log is cut to its intact end, if the snapshot or the state machine has all entries
+//     before that, and no vote or acknowledgement can be lost. See package salvage.
+//   - An only member writes its identity and its state again from its membership, and its snapshot
+//     from the copy of the manifest or from its state machine.
 //   - A damaged snapshot is replaced by the empty first snapshot, if the log is still complete, or
 //     by a snapshot of any other member. A snapshot holds only committed entries, so no quorum is
 //     needed. The member keeps its log, its vote and its identity.
-//   - With a damaged log, state or identity, the member may have forgotten a vote or an
-//     acknowledgement, so its identity must never be used again. The node asks to join its
+//   - With any other damage to the log, state or identity, the member may have forgotten a vote
+//     or an acknowledgement, so its identity must never be used again. The node asks to join its
 //     cluster under a new identity.
 //
 // # Invariants

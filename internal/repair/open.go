@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/salvage"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -24,6 +25,9 @@ type Options struct {
 
 	// Accept is called before the log and the state machine are opened. Its error ends Open.
 	Accept func(*member.State) error
+
+	// NoScrub lets the member start on a state machine that is known to be damaged, if nothing can replace it.
+	NoScrub bool
 }
 
 // need is what a disk needs from other members.
@@ -48,7 +52,9 @@ type Disk struct {
 	need  need
 	peers []string // addresses of the other members, as far as the disk knows them
 
-	machineErr error // why acceptLog could not open the state machine
+	identityErr error // why the identity could not be read
+	machineErr  error // why openMachineEarly could not open the state machine
+	ownRepairs  int   // number of parts that repairFromOwnFiles has repaired
 }
 
 // Open opens the data directory at path and the state machine. It returns an error for damage
@@ -59,11 +65,19 @@ func Open(path string, opt Options) (*Disk, error) {
 		dir, _ = datadir.OpenWithoutIdentity(path, opt.Dir) // identityErr explains a failure better
 	}
 	if dir == nil {
-		return nil, withAdvice(identityErr)
+		return nil, withAdvice(path, identityErr)
 	}
-	d := &Disk{Disk: member.Disk{State: dir}, Dir: dir, Identity: dir.Identity(), opt: opt}
+	d := &Disk{Disk: member.Disk{State: dir}, Dir: dir, Identity: dir.Identity(), opt: opt, identityErr: identityErr}
 	d.opt.Log.FS, d.opt.Log.Accept = dir.FS(), d.acceptLog
-	if err := d.open(identityErr); err != nil {
+	err := d.open()
+	for errors.Is(err, errRepaired) {
+		if d.Log != nil {
+			_ = d.Log.Close() // nothing was appended
+		}
+		d.Log, d.state = nil, member.State{}
+		err = d.open()
+	}
+	if err != nil {
 		_ = d.Close() // the first error is returned
 		return nil, err
 	}
@@ -85,7 +99,7 @@ func (d *Disk) Close() error {
 	return errors.Join(append(errs, d.Dir.Close())...)
 }
 
-func (d *Disk) open(identityErr error) (err error) {
+func (d *Disk) open() (err error) {
 	if d.Journal, err = damage.Open(d.Dir); err != nil {
 		return err
 	}
@@ -96,15 +110,18 @@ func (d *Disk) open(identityErr error) (err error) {
 		return err
 	}
 	stateErr := d.loadState()
+	if stateErr != nil && !isDamage(stateErr) {
+		return stateErr
+	}
 	if stateErr != nil && d.state.Stage != wire.InCluster {
-		return withAdvice(stateErr)
+		return d.require(needIdentity, datadir.PartState, stateErr)
 	}
 	if err := d.opt.Accept(&d.state); err != nil {
 		return err
 	}
 	switch {
-	case identityErr != nil:
-		err = d.require(needIdentity, datadir.PartIdentity, identityErr)
+	case d.identityErr != nil:
+		err = d.require(needIdentity, datadir.PartIdentity, d.identityErr)
 	case stateErr != nil:
 		err = d.require(needIdentity, datadir.PartState, stateErr)
 	default:
@@ -121,23 +138,22 @@ func (d *Disk) open(identityErr error) (err error) {
 	if err := d.checkSnapshot(); err != nil || d.NeedsPeers() {
 		return err
 	}
+	if err := d.checkMachine(); err != nil {
+		return err
+	}
 	return d.checkPeersFile()
 }
 
 // isDamage reports whether err says that a file of the data directory is damaged or missing.
-func isDamage(err error) bool {
-	_, log := errors.AsType[*raftlog.CorruptError](err)
-	return log || errors.Is(err, datadir.ErrDamaged) || errors.Is(err, snapshot.ErrDamaged) ||
-		errors.Is(err, member.ErrCorrupt)
-}
+func isDamage(err error) bool { return salvage.IsDamage(err) }
 
-// withAdvice adds what an operator can do, if err is damage that this node can't repair.
-func withAdvice(err error) error {
+// withAdvice adds what an operator can do, if err is damage that this node can't repair in the directory at path.
+func withAdvice(path string, err error) error {
 	if !isDamage(err) {
 		return err
 	}
-	return fmt.Errorf("%w; this node knows no other copy to repair it from: put the file back, or restore a backup "+
-		"with muster.Restore; if other members run, start this node with an empty data directory and Config.JoinOnly", err)
+	return fmt.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
+		"if other members run, start this node with an empty data directory and Config.JoinOnly", err, salvage.Advice(path))
 }
 
 // loadState sets d.state. If the file is damaged or missing, it returns that error, and takes the
@@ -160,6 +176,9 @@ func (d *Disk) openLog() (err error) {
 	if err := fs.MkdirAll(path, 0o700); err != nil {
 		return err
 	}
+	if err := d.setOldLogAside(); err != nil {
+		return err
+	}
 	// The check precedes raftlog.Open, which creates a segment with the next number.
 	newest, err := raftlog.NewestSegment(fs, path)
 	switch {
@@ -174,7 +193,7 @@ func (d *Disk) openLog() (err error) {
 		return fmt.Errorf("open log: %w", err)
 	}
 	d.TornLog = d.Log.Torn()
-	return d.Journal.Update(func(r *damage.Record) { r.Segment = newest + 1 })
+	return d.Journal.Update(func(r *damage.Record) { r.Segment, r.Stop = newest+1, nil })
 }
 
 // acceptLog returns an error if a log that ends at index last has lost entries. By itself, a
@@ -183,14 +202,27 @@ func (d *Disk) acceptLog(last uint64) error {
 	if d.state.Begun && last == 0 {
 		return fmt.Errorf("%w: the log in %s is empty", member.ErrCorrupt, d.Dir.LogPath())
 	}
-	if !d.Journal.Record().Repair.DiscardMachine {
-		d.machineErr = d.tryOpenMachine()
+	newest, err := raftlog.NewestSegment(d.Dir.FS(), d.Dir.LogPath())
+	if err != nil {
+		return err
 	}
+	if stop := d.Journal.Record().StopAfter(newest); stop != nil && last < stop.LastIndex {
+		return fmt.Errorf("%w: the log in %s had entries up to %d when the node stopped, but ends at %d",
+			member.ErrCorrupt, d.Dir.LogPath(), stop.LastIndex, last)
+	}
+	d.openMachineEarly()
 	if d.Opened > last {
 		return fmt.Errorf("%w: the state machine contains entries up to %d, but the log in %s ends at %d",
 			member.ErrCorrupt, d.Opened, d.Dir.LogPath(), last)
 	}
 	return nil
+}
+
+// openMachineEarly opens the state machine to learn its index, unless that was tried before or must not be done.
+func (d *Disk) openMachineEarly() {
+	if d.Machine == nil && d.machineErr == nil && !d.Journal.Record().Repair.DiscardMachine {
+		d.machineErr = d.tryOpenMachine()
+	}
 }
 
 // openSnapshots opens a store that verifies snapshots with the state machine, if that is a Verifier.
@@ -211,11 +243,8 @@ func (d *Disk) openSnapshots(path string) (*snapshot.Store, error) {
 // openMachine opens the state machine. If its files are damaged, it sets them aside and opens an
 // empty one, which the member fills from the snapshot and the log.
 func (d *Disk) openMachine() error {
-	if !d.Journal.Record().Repair.DiscardMachine {
+	if d.openMachineEarly(); !d.Journal.Record().Repair.DiscardMachine {
 		cause := d.machineErr
-		if cause == nil && d.Machine == nil {
-			cause = d.tryOpenMachine()
-		}
 		if !errors.Is(cause, statemachine.ErrDamaged) {
 			return cause
 		}
@@ -237,6 +266,31 @@ func (d *Disk) openMachine() error {
 		return err
 	}
 	return d.tryOpenMachine()
+}
+
+// checkMachine verifies a state machine in which an earlier run has found damage that it could not repair.
+// Otherwise the member would serve, and call itself ready, until the scrub finds the damage again.
+func (d *Disk) checkMachine() error {
+	machine, ok := d.Machine.(statemachine.Verifier)
+	if !ok || d.opt.NoScrub || !d.Journal.Record().MachineDamaged {
+		return nil
+	}
+	cause := machine.Verify(snapshot.FullSpeed)
+	if cause == nil {
+		return d.Journal.Update(func(r *damage.Record) { r.MachineDamaged = false })
+	}
+	if !errors.Is(cause, statemachine.ErrDamaged) {
+		return cause
+	}
+	if err := d.Journal.Found(datadir.PartMachine, cause); err != nil {
+		return err
+	}
+	// The state machine can be opened only once, so the next start rebuilds it, if the snapshot is intact by now.
+	d.Opened = 0
+	if err := d.checkSnapshot(); err != nil && !errors.Is(err, errRepaired) {
+		return err
+	}
+	return fmt.Errorf("%w; %w", cause, damage.ErrNeedsRepair)
 }
 
 func (d *Disk) tryOpenMachine() error {
@@ -269,15 +323,20 @@ func (d *Disk) checkPeersFile() error {
 	return d.Journal.SetAside(datadir.PartPeers)
 }
 
-// require records that the damage in part can be repaired only by other members. It returns the
-// damage as an error if there are none.
+// require repairs the damage in part from the member's other files, and then returns errRepaired. If they don't
+// suffice, it records that only other members can repair the damage. It returns the damage as an error if there
+// are none.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
+	provenAlone, err := d.repairFromOwnFiles(part, cause)
+	if err != nil {
+		return err
+	}
 	peers, alone := member.KnownPeers(d.opt.Dir.Name, &d.state, d.Disk)
-	if alone || d.state.Stage != wire.InCluster || d.state.RolledBack != "" || d.state.Outdated != "" {
+	if alone || provenAlone || d.state.Stage != wire.InCluster || d.state.RolledBack != "" || d.state.Outdated != "" {
 		if d.Journal.Record().Pending() {
-			return errors.Join(withAdvice(cause), d.Journal.Abandon())
+			return errors.Join(withAdvice(d.Dir.Path(), cause), d.Journal.Abandon())
 		}
-		return withAdvice(cause)
+		return withAdvice(d.Dir.Path(), cause)
 	}
 	d.need, d.peers = n, peers
 	return d.Journal.Found(part, cause)

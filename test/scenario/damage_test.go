@@ -136,6 +136,17 @@ func (c *stores) flip(name, pattern string) (undo func()) {
 	return c.harm(c.files(name, pattern)[0], "flip")
 }
 
+// cutLog destroys the newest segment of a stopped member's log. The member can't tell what it has lost.
+func (c *stores) cutLog(name string) (undo func()) {
+	c.t.Helper()
+	file := slices.Max(c.files(name, logSegments))
+	undo = c.harm(file, "delete")
+	if err := os.WriteFile(file, []byte("destroyed"), 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+	return undo
+}
+
 // flipAllTables flips a bit in each table of the members' snapshots and state machines.
 func (c *stores) flipAllTables(names ...string) {
 	c.t.Helper()
@@ -331,7 +342,7 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 			if _, err := muster.ForceNew(c.Dir("n3"), muster.ForceNewOptions{}); err != nil {
 				c.t.Fatal(err)
 			}
-			c.flip("n2", logSegments)
+			c.cutLog("n2")
 			c.Start("n2", "n3")
 		},
 		"put the file back": func(c *stores, undo func()) {
@@ -359,7 +370,7 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 				}
 				c.write(1)
 				c.Crash("n1", "n2")
-				undo := c.flip("n1", logSegments)
+				undo := c.cutLog("n1")
 				c.Start("n1")
 				time.Sleep(10 * time.Second) // virtual time
 				c.wantWhy("n1", "damage_needs_quorum", "no leader")
@@ -398,15 +409,14 @@ func TestDamagedMemberAsksForApproval(t *testing.T) {
 }
 
 func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {
-	for _, kind := range []string{snapshotTables, "snapshot/image-*/MANIFEST", logSegments, "identity", "state"} {
+	for _, kind := range []string{snapshotTables, logSegments} {
 		subtestInVirtualTime(t, filepath.Base(kind), func(t *testing.T) {
 			c := startStores(t, 1, 1, scrubInterval)
 			c.dropOldLog()
+			c.write(1) // which is not in the snapshot
 			c.Crash("n1")
-			if kind == snapshotTables { // the store has tables of its own, which would be a second copy
-				c.harm(c.files("n1", liveTables)[0], "delete")
-			}
-			undo := c.harm(c.files("n1", kind)[0], "truncate")
+			c.harm(c.files("n1", "machine/CURRENT")[0], "delete") // or the store would be a second copy
+			undo := c.harm(slices.Max(c.files("n1", kind)), "delete")
 			for range 10 { // as under a supervisor
 				_, err := c.TryStart("n1")
 				if !errors.Is(err, muster.ErrData) || !strings.Contains(err.Error(), "put the file back") ||
@@ -488,8 +498,8 @@ func TestLostSegmentIsNoticedAfterInspect(t *testing.T) {
 		c.Start("n1")
 		c.Crash("n1")
 		c.harm(slices.Max(c.files("n1", logSegments)), "delete")
-		if _, err := muster.Inspect(c.Dir("n1")); !errors.Is(err, muster.ErrData) {
-			t.Errorf("Inspect: %v, want %v", err, muster.ErrData)
+		if r, err := muster.Inspect(c.Dir("n1")); err != nil || r.Damage == "" {
+			t.Errorf("Inspect finds no damage: %v", err)
 		}
 		c.Start()
 		c.heal()

@@ -63,6 +63,7 @@ func (r *Replica) reform(index uint64, c wire.Change) {
 // Replayed is the membership at the end of a log.
 type Replayed struct {
 	Membership cluster.Membership
+	ConfState  *raftpb.ConfState
 	Joint      bool               // the log ends in a joint configuration
 	Removed    *cluster.Tombstone // set if the log removes the member that it belongs to
 }
@@ -100,7 +101,7 @@ func Replay(self cluster.Member, log Log, newest *raftpb.Snapshot) (out Replayed
 			break
 		}
 	}
-	out.Membership, out.Joint = r.Membership(), r.joint()
+	out.Membership, out.ConfState, out.Joint = r.Membership(), r.conf, r.joint()
 	return out, nil
 }
 

@@ -81,6 +81,14 @@ func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs 
 // Reform makes the member with the given ID the only member of its cluster, to recover
 // from a lost quorum. The result is durable on return.
 func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStore) error {
+	if err := r.DecideReform(self, docs); err != nil {
+		return err
+	}
+	return finishReform(log, r.State.Reform)
+}
+
+// DecideReform is like Reform, but leaves the log entry to the member's next start.
+func (r *Recovered) DecideReform(self cluster.NodeID, docs StateStore) error {
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)
 	if !ok {
@@ -96,7 +104,7 @@ func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStor
 		return err
 	}
 	r.State = next
-	return finishReform(log, next.Reform)
+	return nil
 }
 
 // finishReform writes the entry of a Reform if it is missing. The entry and the hard state are

@@ -11,9 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
 var (
@@ -50,6 +52,17 @@ type Repair struct {
 	LogIncomplete bool `json:"log_incomplete,omitempty"`
 	// OwnsAside is set once the files that the previous repair had set aside are deleted.
 	OwnsAside bool `json:"owns_aside,omitempty"`
+	// NewSegment is the number of a log segment that replaces all earlier ones, once it exists.
+	NewSegment uint32 `json:"new_segment,omitempty"`
+}
+
+// Stop describes the log of a member that has stopped in order.
+type Stop struct {
+	Self      cluster.NodeID `json:"self"`
+	Segment   uint32         `json:"segment"` // the newest one
+	LastIndex uint64         `json:"last_index"`
+	Term      uint64         `json:"term"`
+	Vote      uint64         `json:"vote"`
 }
 
 // Record is the content of a [Journal].
@@ -64,6 +77,20 @@ type Record struct {
 	// Segment is the number of a log segment that has existed. If the newest segment is lost,
 	// the remaining ones form a valid log, and only this number shows the loss.
 	Segment uint32 `json:"segment,omitempty"`
+	// Stop is set from an orderly stop until the log is opened again; see [Record.StopAfter].
+	Stop *Stop `json:"stop,omitempty"`
+	// Membership is a copy of the membership at some applied index. Otherwise only the snapshot has one.
+	Membership *snapshot.Meta `json:"membership,omitempty"`
+	// MachineDamaged is set if the state machine was found damaged, and nothing could replace it.
+	MachineDamaged bool `json:"machine_damaged,omitempty"`
+}
+
+// StopAfter returns r.Stop, or nil if the log has been written since. newest is the number of its newest segment.
+func (r Record) StopAfter(newest uint32) *Stop {
+	if r.Stop == nil || newest > r.Stop.Segment {
+		return nil
+	}
+	return r.Stop
 }
 
 // Pending reports whether there is damage that is not repaired yet.
@@ -153,6 +180,7 @@ func (j *Journal) Repaired() (e event.DamageRepaired, err error) {
 // operator may have put them back by then.
 func (j *Journal) Abandon() error {
 	return j.Update(func(r *Record) {
+		r.MachineDamaged = r.MachineDamaged || r.Repair.DiscardMachine
 		r.Repair = Repair{OwnsAside: r.Repair.OwnsAside}
 		r.Times = r.Times[:max(len(r.Times)-1, 0)]
 	})
@@ -175,6 +203,14 @@ func (j *Journal) SetAside(parts ...datadir.Part) error {
 		}
 	}
 	return nil
+}
+
+// SetFileAside is like SetAside for the file at path, which gets the given name; see [datadir.Dir.SetFileAside].
+func (j *Journal) SetFileAside(path, name string) error {
+	if err := j.SetAside(); err != nil {
+		return err
+	}
+	return j.dir.SetFileAside(path, name)
 }
 
 // ExpireAside deletes the files that a finished repair has set aside, if they are old or the disk

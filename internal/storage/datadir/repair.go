@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
@@ -24,8 +26,8 @@ const (
 )
 
 // OpenWithoutIdentity locks a data directory for which [Open] has returned [ErrDamaged]. The
-// Identity of the result is zero. It fails unless the directory has an intact state file, which
-// shows that it belongs to muster.
+// Identity of the result is zero. It fails unless an intact state file or repairs file shows that
+// the directory belongs to muster.
 func OpenWithoutIdentity(path string, opt Options) (*Dir, error) {
 	fs := cmp.Or(opt.FS, fsys.OS)
 	path, err := resolve(fs, path)
@@ -33,12 +35,42 @@ func OpenWithoutIdentity(path string, opt Options) (*Dir, error) {
 		return nil, err
 	}
 	d := &Dir{fs: fs, path: path, room: opt.Room}
-	if err := d.Verify(PartState); err != nil {
+	if err := d.Verify(PartState); err != nil && d.Verify(repairsFile) != nil {
 		return nil, err
 	}
 	if d.lock, err = acquireLock(fs, path); err != nil {
 		return nil, err
 	}
+	return d, nil
+}
+
+// OpenDamaged opens the directory of a stopped node, whatever is damaged in it. Unlike [Open], it creates nothing
+// but a missing lock file. The Identity of the result is zero if it can't be read. A nil fs means [fsys.OS].
+func OpenDamaged(path string, fs fsys.FS) (*Dir, error) {
+	fs = cmp.Or(fs, fsys.OS)
+	path, err := resolve(fs, path)
+	if err != nil {
+		return nil, err
+	}
+	d := &Dir{fs: fs, path: path}
+	switch ours, err := hasIdentity(fs, path); {
+	case err != nil && !errors.Is(err, ErrDamaged):
+		return nil, err
+	case err == nil && !ours:
+		return nil, fmt.Errorf("%s is %w: it has no files of a node", path, ErrForeign)
+	}
+	d.lock, err = acquireLock(fs, path)
+	if errors.Is(err, syscall.EROFS) { // the system remounts a failing disk so; no node can run on it
+		d.lock, err = io.NopCloser(nil), nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	r, err := load(fs, path, "")
+	if err != nil && !errors.Is(err, ErrDamaged) && !errors.Is(err, os.ErrNotExist) {
+		return nil, errors.Join(err, d.Close())
+	}
+	d.id = r.Identity
 	return d, nil
 }
 
@@ -100,6 +132,27 @@ func (d *Dir) SetAside(p Part) error {
 	} {
 		if err := step(); err != nil {
 			return fmt.Errorf("%w: set %s aside: %w", ErrFailed, p, err)
+		}
+	}
+	return nil
+}
+
+// SetFileAside durably moves the file at path into AsidePath, if the file exists. name is its path there.
+func (d *Dir) SetFileAside(path, name string) error {
+	if _, err := d.fs.Stat(path); errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	to := filepath.Join(d.AsidePath(), name)
+	for _, step := range []func() error{
+		func() error { return d.fs.MkdirAll(filepath.Dir(to), 0o700) },
+		func() error { return fsys.SyncDir(d.fs, d.path) },
+		func() error { return fsys.SyncDir(d.fs, d.AsidePath()) },
+		func() error { return d.fs.Rename(path, to) },
+		func() error { return fsys.SyncDir(d.fs, filepath.Dir(to)) },
+		func() error { return fsys.SyncDir(d.fs, filepath.Dir(path)) },
+	} {
+		if err := step(); err != nil {
+			return fmt.Errorf("%w: set %s aside: %w", ErrFailed, path, err)
 		}
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/salvage"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -50,6 +51,7 @@ type Report struct {
 	Removed         []cluster.Tombstone
 	Joint           bool
 	Outdated, Unfit string
+	Damage          string
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -103,9 +105,22 @@ type stopped struct {
 	held member.Recovered
 
 	writable bool // the log is opened for writing
+
+	// These fields are set if the directory is damaged. log is nil then.
+	cause    error
+	stateErr error
+	damage   string // for Report.Damage
 }
 
 func open(path string, opt Options) (*stopped, error) {
+	p, err := openIntact(path, opt)
+	if salvage.IsDamage(err) {
+		return openDamaged(path, opt, err)
+	}
+	return p, err
+}
+
+func openIntact(path string, opt Options) (*stopped, error) {
 	dir, err := datadir.Open(path, datadir.Options{FS: opt.FS, Offline: true})
 	if err != nil {
 		return nil, err
@@ -121,7 +136,7 @@ func open(path string, opt Options) (*stopped, error) {
 func (p *stopped) read() error {
 	id := p.dir.Identity()
 	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: id.Name}
-	err := p.checkLogComplete()
+	last, err := p.checkLogComplete()
 	if err != nil {
 		return err
 	}
@@ -132,26 +147,44 @@ func (p *stopped) read() error {
 	if err != nil {
 		return fmt.Errorf("open snapshots: %w", err)
 	}
+	if p.log.LastIndex() < last {
+		return member.ErrLogIncomplete
+	}
+	if snapshots.Newest() != nil { // the state is saved before the first snapshot
+		if err := p.dir.Verify(datadir.PartState); err != nil {
+			return err
+		}
+	}
 	p.held, err = member.Recover(p.self, p.log, snapshots, p.dir)
+	if err == nil && p.held.State.Begun && p.held.Image == 0 {
+		return fmt.Errorf("%w: the snapshot in %s is gone", member.ErrCorrupt, p.dir.SnapshotPath())
+	}
 	return err
 }
 
 // checkLogComplete returns an error if the end of the log is known to be lost. The remaining
-// segments would look like a complete log.
-func (p *stopped) checkLogComplete() error {
+// segments would look like a complete log. It returns the last index of the log if that is recorded, and else 0.
+func (p *stopped) checkLogComplete() (last uint64, err error) {
 	journal, err := damage.Open(p.dir)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	newest, err := raftlog.NewestSegment(p.dir.FS(), p.dir.LogPath())
-	if r := journal.Record(); err == nil && (newest < r.Segment || r.Repair.LogIncomplete) {
-		return fmt.Errorf("%w: take another member's directory", member.ErrLogIncomplete)
+	r := journal.Record()
+	if err == nil && (newest < r.Segment || r.Repair.LogIncomplete) {
+		return 0, member.ErrLogIncomplete
 	}
-	return err
+	if stop := r.StopAfter(newest); stop != nil {
+		last = stop.LastIndex
+	}
+	return last, err
 }
 
 // reread closes the log and reads everything again.
 func (p *stopped) reread() error {
+	if p.cause != nil {
+		return p.readRemains()
+	}
 	if err := p.log.Close(); err != nil {
 		return err
 	}
@@ -171,11 +204,11 @@ func (p *stopped) report() Report {
 	h, id := &p.held, p.dir.Identity()
 	all := &h.Replayed.Membership
 	r := Report{
-		Dir: p.dir.Path(), Name: id.Name, ID: p.self.NodeID, Incarnation: id.Incarnation, Epoch: id.Epoch,
+		Dir: p.dir.Path(), Name: p.self.Name, ID: p.self.NodeID, Incarnation: p.self.Incarnation, Epoch: id.Epoch,
 		Cluster: all.Cluster, ClusterID: h.State.ClusterID, Generation: max(all.Generation, h.State.Generation),
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.Image,
-		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint,
+		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
 	r.Unfit = p.unfit(&r)
@@ -231,7 +264,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	}
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == ""}
 	if !out.Before {
-		if err := p.held.Reform(p.self.NodeID, p.log, p.dir); err != nil {
+		if err := p.reform(); err != nil {
 			return Outcome{Report: r}, err
 		}
 	}
@@ -247,4 +280,12 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 		}
 	}
 	return out, nil
+}
+
+// reform makes the member the only one of its cluster.
+func (p *stopped) reform() error {
+	if p.cause != nil {
+		return p.reformDamaged()
+	}
+	return p.held.Reform(p.self.NodeID, p.log, p.dir)
 }

@@ -6,6 +6,7 @@
 // [Store] holds the snapshots of one member:
 //
 //	<store>/image-<index>-<term>/MANIFEST     a complete snapshot
+//	                             MANIFEST.copy
 //	                             data/…       the files that the state machine wrote
 //	<store>/draft-<n>/…                       a snapshot that this process is creating
 //	<store>/receipt/OFFER PROGRESS data/…     a partly received snapshot; kept after a restart

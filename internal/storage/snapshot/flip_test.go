@@ -63,7 +63,9 @@ func TestBitFlipsInAnImage(t *testing.T) {
 			}
 			return
 		}
-		harmless++
+		if path.Base(name) != manifestCopyName {
+			harmless++
+		}
 		sameContents(t, s.Newest(), atIndex[20])
 		if a, b := encodeMeta(t, s.Newest().Meta), encodeMeta(t, good.Meta); a != b {
 			t.Fatalf("flip at %s %d: silently %s", name, off, a)

@@ -26,8 +26,9 @@ type Snapshot struct {
 
 // These are the names of the entries in a snapshot's directory.
 const (
-	manifestName = "MANIFEST"
-	dataDir      = "data"
+	manifestName     = "MANIFEST"
+	manifestCopyName = "MANIFEST.copy" // read only if the manifest is damaged; earlier releases don't write it
+	dataDir          = "data"
 )
 
 func dirName(index, term uint64) string { return fmt.Sprintf("image-%016x-%016x", index, term) }
@@ -65,8 +66,13 @@ func (s *Snapshot) manifest() manifest {
 // has the size that the manifest states. If the manifest is intact, the snapshot is returned
 // with that error.
 func openSnapshot(fs fsys.FS, dir string) (*Snapshot, error) {
+	return openWithManifest(fs, dir, manifestName)
+}
+
+// openWithManifest is like openSnapshot, but reads the manifest from the given file in dir.
+func openWithManifest(fs fsys.FS, dir, file string) (*Snapshot, error) {
 	s := &Snapshot{disk: disk{fs}, dir: dir}
-	name := filepath.Join(dir, manifestName)
+	name := filepath.Join(dir, file)
 	b, err := s.disk.readFile(name, maxManifest+int64(manifestHead))
 	if err != nil {
 		return nil, readError(err)

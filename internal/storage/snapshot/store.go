@@ -211,8 +211,10 @@ func (s *Store) publish(dir string, m manifest, checked bool) (*Snapshot, error)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.disk.writeFile(filepath.Join(dir, manifestName), b); err != nil {
-		return nil, err
+	for _, name := range []string{manifestName, manifestCopyName} {
+		if err := s.disk.writeFile(filepath.Join(dir, name), b); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.disk.syncDir(dir); err != nil {
 		return nil, err

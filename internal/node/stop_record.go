@@ -1,0 +1,33 @@
+package node
+
+import (
+	"errors"
+
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+)
+
+// saveLogEnd records where the closed log ends, and the membership. With these second copies, the next start
+// can replace a damaged log or snapshot from the state machine. cause is why the node stops.
+func (n *Node) saveLogEnd(cause error) {
+	meta, log := n.m.AppliedMeta(), n.cfg.Disk.Log
+	if meta == nil || errors.Is(cause, member.ErrLogIncomplete) || log.Doubt() != (raftlog.Doubt{}) {
+		return
+	}
+	newest, err := raftlog.NewestSegment(n.cfg.Dir.FS(), n.cfg.Dir.LogPath())
+	if err != nil {
+		return
+	}
+	hard := log.HardState()
+	_ = n.cfg.Journal.Update(func(r *damage.Record) { // without the record, the stop is like a crash
+		r.Membership = meta
+		r.Stop = &damage.Stop{
+			Self:      n.cfg.Self.NodeID,
+			Segment:   max(newest, r.Segment),
+			LastIndex: log.LastIndex(),
+			Term:      hard.GetTerm(),
+			Vote:      hard.GetVote(),
+		}
+	})
+}

@@ -1,0 +1,187 @@
+package repair
+
+import (
+	"crypto/rand"
+	"errors"
+	"path/filepath"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// This file repairs one part of the directory from the member's other files.
+
+var (
+	// errRepaired ends an attempt to open the directory after a part was repaired. Another attempt follows.
+	errRepaired = errors.New("a part of the data directory was repaired")
+	// errNotEnough means that the member's other files can't replace the damaged part.
+	errNotEnough = errors.New("the intact files don't suffice")
+)
+
+// maxOwnRepairs is the number of parts that one start repairs: identity, state, log, manifest and snapshot.
+const maxOwnRepairs = 5
+
+// repairFromOwnFiles returns errRepaired if it has repaired the damage in part, and nil if the member's other
+// files don't suffice. alone reports whether they show that there is no other member.
+func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
+	r, err := salvage.Read(d.Dir)
+	if isDamage(err) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer r.Close()
+	begin := func() error {
+		return inOrder(
+			func() error { return d.Journal.Found(part, cause) },
+			func() error {
+				return d.Journal.Update(func(r *damage.Record) { r.Repair.Method = event.RepairRebuilt })
+			},
+		)
+	}
+	switch {
+	case !r.IsMember() || !r.State.Begun || d.ownRepairs == maxOwnRepairs:
+		err = errNotEnough
+	case part == datadir.PartLog:
+		err = d.rewriteLog(r, begin)
+	case !r.Alone:
+		// The others have a snapshot. And only they can tell whether a disk without an identity or a state is
+		// an old copy, or that of a removed member.
+		err = errNotEnough
+	case part == datadir.PartSnapshot:
+		err = d.rewriteSnapshot(r, begin)
+	case part == datadir.PartIdentity:
+		err = d.rewriteIdentity(r, begin)
+	case part == datadir.PartState:
+		err = inOrder(begin,
+			func() error { return d.Journal.SetAside(datadir.PartState) },
+			func() error { return d.Dir.SaveState(r.State) })
+	}
+	switch {
+	case err == nil:
+		d.ownRepairs++
+		return r.Alone, errRepaired
+	case errors.Is(err, errNotEnough), isDamage(err), errors.Is(err, statemachine.ErrDamaged):
+		return r.Alone, nil
+	}
+	return r.Alone, err
+}
+
+// rewriteIdentity writes the identity of an only member again, from its membership.
+func (d *Disk) rewriteIdentity(r *salvage.Remains, begin func() error) error {
+	self, ok := r.Self()
+	if name := d.opt.Dir.Name; !ok || name != "" && name != self.Name {
+		return errNotEnough
+	}
+	starts, err := r.Starts(self.ID)
+	if err != nil {
+		return err
+	}
+	id := datadir.Identity{Incarnation: self.Incarnation, Name: self.Name, Epoch: starts + 1, Boots: []string{rand.Text()}}
+	err = inOrder(begin,
+		func() error { return d.Journal.SetAside(datadir.PartIdentity) },
+		func() error { return d.Dir.SaveIdentity(id) })
+	if err == nil {
+		d.Identity, d.identityErr = id, nil
+	}
+	return err
+}
+
+// rewriteSnapshot restores the manifest of the newest snapshot from its copy, or else takes a new snapshot.
+func (d *Disk) rewriteSnapshot(r *salvage.Remains, begin func() error) error {
+	if len(r.Snapshots) > 0 && r.Snapshots[0].ManifestErr != nil && r.Snapshots[0].Snapshot != nil {
+		setAside := func(path string) error { return d.Journal.SetFileAside(path, filepath.Base(path)) }
+		return inOrder(begin, func() error { return r.Snapshots[0].RestoreManifest(setAside) })
+	}
+	if d.Opened+1 < d.Log.FirstIndex() {
+		return errNotEnough
+	}
+	_, err := d.snapshotMachine(r, begin)
+	return err
+}
+
+// snapshotMachine replaces all snapshots by one of the state machine, as it was opened.
+func (d *Disk) snapshotMachine(r *salvage.Remains, begin func() error) (snapshot.Meta, error) {
+	meta, exact, err := r.MetaAt(d.Opened)
+	if err != nil {
+		return meta, err
+	}
+	if d.Machine == nil || !exact {
+		return meta, errNotEnough
+	}
+	staged, err := d.openStaging()
+	if err != nil {
+		return meta, err
+	}
+	draft, err := staged.Draft()
+	if err != nil {
+		return meta, err
+	}
+	defer draft.Abort()
+	if err := d.Machine.Checkpoint(draft.Dir()); err != nil {
+		return meta, err
+	}
+	if _, err := draft.Commit(meta); err != nil { // verifies the files
+		return meta, err
+	}
+	return meta, inOrder(begin,
+		// The membership may stem from the snapshot that is about to be set aside.
+		func() error { return d.Journal.Update(func(r *damage.Record) { r.Membership = &meta }) },
+		func() error { return d.replaceSnapshots(event.RepairRebuilt) })
+}
+
+// rewriteLog replaces the log by its intact end, if the snapshot or the state machine has all entries before.
+func (d *Disk) rewriteLog(r *salvage.Remains, begin func() error) error {
+	// A member that has forgotten a vote or an acknowledgement could break a promise to the others.
+	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
+		return errNotEnough
+	}
+	d.openMachineEarly()
+	if d.machineErr != nil && !errors.Is(d.machineErr, statemachine.ErrDamaged) {
+		return d.machineErr
+	}
+	continues := func(index uint64) bool { return r.Log.Reach(index, raftlog.Intact) >= r.Last }
+	var base snapshot.Meta
+	var err error
+	switch {
+	case d.Opened > r.Last: // the log has lost its end without a trace
+		return errNotEnough
+	case len(r.Snapshots) > 0 && continues(r.Snapshots[0].Index) && d.canStartFrom(r.Snapshots[0]):
+		base, err = r.Snapshots[0].Snapshot.Meta, begin()
+	case continues(d.Opened):
+		base, err = d.snapshotMachine(r, begin)
+	default:
+		return errNotEnough
+	}
+	if err != nil {
+		return err
+	}
+	// After a lost segment, the new one must not reuse its number: the file may be put back.
+	number := max(r.Log.Segment, d.Journal.Record().Segment) + 1
+	if err := d.Journal.Update(func(r *damage.Record) { r.Repair.NewSegment = number }); err != nil {
+		return err
+	}
+	return r.Log.Rewrite(number, raftlog.Mark{Index: base.Index, Term: base.Term}, r.Last, r.HardState())
+}
+
+// canStartFrom reports whether a snapshot is intact enough for the member to start from it.
+func (d *Disk) canStartFrom(s snapshot.Remains) bool {
+	return s.Snapshot != nil && (d.Opened >= s.Index || s.Verify(snapshot.FullSpeed) == nil)
+}
+
+// setOldLogAside sets the segments aside that rewriteLog has replaced. raftlog.Open would delete them.
+func (d *Disk) setOldLogAside() error {
+	names, err := raftlog.SegmentsBefore(d.Dir.FS(), d.Dir.LogPath(), d.Journal.Record().Repair.NewSegment)
+	for _, name := range names {
+		if err == nil {
+			err = d.Journal.SetFileAside(filepath.Join(d.Dir.LogPath(), name), filepath.Join(string(datadir.PartLog), name))
+		}
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+package recovery
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/musterhq/muster/internal/core/replica"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/salvage"
+)
+
+// A damaged directory is not repaired here, because that may need the state machine. ForceNew only stores its
+// decision. The member's next start repairs the damage as an only member does, and then writes the entry.
+
+// openDamaged opens a directory that cause has kept from opening. It returns cause with advice, unless the
+// intact files say who the member is, where its log ends, and who the other members are.
+func openDamaged(path string, opt Options, cause error) (*stopped, error) {
+	dir, err := datadir.OpenDamaged(path, opt.FS)
+	if err != nil {
+		return nil, cause
+	}
+	p := &stopped{dir: dir, cause: cause}
+	if err := p.readRemains(); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return p, nil
+}
+
+// readRemains is like read, for a damaged directory.
+func (p *stopped) readRemains() error {
+	r, err := salvage.Read(p.dir)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	id := p.dir.Identity()
+	if self, ok := r.Self(); ok && id.Incarnation.IsZero() {
+		id.Incarnation, id.Name = self.Incarnation, self.Name
+	}
+	if id.Incarnation.IsZero() || r.OpenEnd || !r.Exact || r.State.Stage == "" {
+		return fmt.Errorf("%w; take another member's directory, or %s", p.cause, salvage.Advice(p.dir.Path()))
+	}
+	p.self = wire.Identity{Incarnation: id.Incarnation, NodeID: id.Incarnation.NodeID(), Name: id.Name}
+	hard := r.HardState()
+	p.held = member.Recovered{
+		State: r.State, Image: member.GenesisIndex,
+		Term: hard.GetTerm(), Commit: hard.GetCommit(), Last: r.Last, LastTerm: r.LastTerm(),
+		Replayed: replica.Replayed{Membership: r.Membership, Joint: r.Joint},
+	}
+	h := &p.held
+	if len(r.Snapshots) > 0 {
+		h.Image = r.Snapshots[0].Index
+	}
+	h.First = cmp.Or(r.Log.NextIntact(0), h.Image+1)
+	p.damage, p.stateErr = firstLine(p.cause), r.StateErr
+	if lost := r.Log.Reach(h.Image, raftlog.Intact) + 1; lost <= r.Last {
+		p.damage += fmt.Sprintf("; entry %d is in neither the log nor the snapshot, so the state machine must have it", lost)
+	}
+	if reform := r.State.Reform; r.Reforming() {
+		h.Replayed.Membership.Reform(reform.Only, reform.Generation, reform.Index)
+		h.Replayed.Joint = false
+		h.Last, h.Commit, h.Term, h.LastTerm = reform.Index, reform.Index, reform.Term, reform.Term
+	}
+	return nil
+}
+
+func firstLine(err error) string {
+	line, _, _ := strings.Cut(err.Error(), "\n")
+	return line
+}
+
+// reformDamaged stores the decision to re-form the cluster in a damaged directory.
+func (p *stopped) reformDamaged() error {
+	if p.stateErr != nil {
+		journal, err := damage.Open(p.dir)
+		if err == nil {
+			err = journal.Found(datadir.PartState, p.stateErr)
+		}
+		if err == nil {
+			err = journal.SetAside(datadir.PartState)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return p.held.DecideReform(p.self.NodeID, p.dir)
+}

@@ -1,0 +1,246 @@
+// Package salvage reads a data directory that may be damaged, and says what its parts still prove together.
+//
+// Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
+// is in the snapshot's manifest and its copy, and in the record of the last stop. The identity and the state
+// of a member follow from the membership.
+//
+// The package changes no file. Package repair uses it to start a member, package recovery to re-form a cluster,
+// and muster.OpenRemains to save what is intact.
+package salvage
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/damage"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+)
+
+// Remains is what can be read of a data directory.
+type Remains struct {
+	Log       *raftlog.Remains
+	Snapshots []snapshot.Remains // newest first
+
+	// State is the member's state. If StateErr is set, it is derived from the membership, or zero.
+	State    member.State
+	StateErr error
+
+	// Last is the last index that the member is known to have had, in its log or a snapshot. If OpenEnd is set,
+	// it may have had more.
+	Last    uint64
+	OpenEnd bool
+	// LostEnd is set if the end of the log is lost, even if the record of the last stop says what was there.
+	LostEnd bool
+
+	// Membership is the newest one that can be read. If Exact is set, it is the one at Last.
+	Membership cluster.Membership
+	Joint      bool // the log ends in a joint configuration
+	Exact      bool
+
+	// Alone is set if nothing indicates another member, or if an operator has given up all others.
+	Alone bool
+
+	dir    *datadir.Dir
+	record damage.Record
+	stop   *damage.Stop     // nil unless the node has stopped in order, and has not run since
+	met    []cluster.NodeID // the other members that have connected
+}
+
+// Read reads the directory. The caller must close the result.
+func Read(dir *datadir.Dir) (*Remains, error) {
+	journal, err := damage.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	r := &Remains{dir: dir, record: journal.Record()}
+	if r.StateErr = dir.Verify(datadir.PartState); r.StateErr == nil {
+		_, r.StateErr = dir.LoadState(&r.State)
+	}
+	if r.StateErr != nil && !IsDamage(r.StateErr) {
+		return nil, r.StateErr
+	}
+	if r.Snapshots, err = snapshot.ReadRemains(dir.SnapshotPath(), dir.FS()); err != nil {
+		return nil, err
+	}
+	if r.Log, err = raftlog.ReadRemains(dir.FS(), dir.LogPath()); err != nil {
+		return nil, err
+	}
+	r.findEnd()
+	if err := r.findMembers(); err != nil {
+		r.Close()
+		return nil, err
+	}
+	return r, nil
+}
+
+// Close closes the files that Read has opened.
+func (r *Remains) Close() { r.Log.Close() }
+
+// IsDamage reports whether err says that a file of the data directory is damaged or missing.
+func IsDamage(err error) bool {
+	_, log := errors.AsType[*raftlog.CorruptError](err)
+	return log || errors.Is(err, datadir.ErrDamaged) || errors.Is(err, snapshot.ErrDamaged) ||
+		errors.Is(err, member.ErrCorrupt)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:@+-]+$`)
+
+// Advice says how to save what is intact in the data directory at path.
+func Advice(path string) string {
+	if !plainWord.MatchString(path) {
+		path = "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	}
+	return fmt.Sprintf("run `muster snapshot save saved.db --data-dir %s`, which saves what is intact and lists what is missing", path)
+}
+
+// findEnd sets Last, OpenEnd and LostEnd.
+func (r *Remains) findEnd() {
+	log := r.Log
+	r.Last, r.stop = log.Last, r.record.StopAfter(log.Segment)
+	r.LostEnd = log.OpenEnd || log.Segment < r.record.Segment || r.record.Repair.LogIncomplete
+	r.OpenEnd = r.LostEnd
+	if r.stop != nil && !r.record.Repair.LogIncomplete {
+		r.LostEnd = r.LostEnd || log.Last < r.stop.LastIndex || log.Segment < r.stop.Segment
+		r.Last, r.OpenEnd = r.stop.LastIndex, false
+	}
+	// A crash may have come between the receipt of a snapshot and the reset of the log.
+	if len(r.Snapshots) > 0 && r.Snapshots[0].Snapshot != nil {
+		s := r.Snapshots[0].Snapshot
+		at, next := log.Term(s.Index), log.Term(s.Index+1)
+		if s.Index > r.Last || at != 0 && at != s.Term || next != 0 && next < s.Term {
+			r.Last = s.Index
+		}
+	}
+}
+
+// findMembers sets the fields that follow from the membership.
+func (r *Remains) findMembers() error {
+	var metErr error
+	if r.met, metErr = member.MetPeers(r.dir); metErr != nil && !IsDamage(metErr) {
+		return metErr
+	}
+	if err := r.replayAll(); err != nil {
+		return err
+	}
+	r.Alone = len(r.Membership.Members) == 1
+	if !r.Exact || r.OpenEnd { // a lost entry may have added a member, which would have connected
+		r.Alone = r.Alone && metErr == nil
+		for _, id := range r.met {
+			_, removed := r.Membership.Tombstone(id)
+			r.Alone = r.Alone && removed
+		}
+	}
+	if !r.Alone {
+		r.Log.DropDoubtful()
+		if err := r.replayAll(); err != nil {
+			return err
+		}
+	}
+	r.Alone = r.Alone || r.Reforming()
+	// A restored node that has never run must still found its cluster with the others, as its state said.
+	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
+		r.State = member.JoinedState(new(r.Membership.Clone()))
+		r.State.Begun, r.State.ApprovalByDefault = true, true
+	}
+	return nil
+}
+
+// Reforming reports whether an operator has re-formed the cluster around this member, and the log lacks the
+// entry for that. The member's next start writes it.
+func (r *Remains) Reforming() bool { return r.State.Reform != nil && r.State.Reform.Index == r.Last+1 }
+
+// IsMember reports whether the directory is known to be that of a member.
+func (r *Remains) IsMember() bool { return r.State.Stage == wire.InCluster }
+
+// HardState returns the newest hard state that can be read. If the log's own may be lost, its term is at least
+// that of each entry, but it may lack a vote.
+func (r *Remains) HardState() *raftpb.HardState {
+	hard := r.Log.Hard
+	term, vote, commit := hard.GetTerm(), hard.GetVote(), hard.GetCommit()
+	if r.stop != nil {
+		term, vote = r.stop.Term, r.stop.Vote
+	}
+	base, _ := r.baseFor(r.Last)
+	if newest := max(r.Log.Term(r.Last), base.Term); newest > term {
+		term, vote = newest, 0
+	}
+	return &raftpb.HardState{Term: &term, Vote: &vote, Commit: new(min(max(commit, base.Index), r.Last))}
+}
+
+// LastTerm returns the term of the entry at Last, or 0 if it is unknown.
+func (r *Remains) LastTerm() uint64 {
+	if base, _ := r.baseFor(r.Last); base.Index == r.Last {
+		return base.Term
+	}
+	return r.Log.Term(r.Last)
+}
+
+// Self returns the member whose directory this is, for the case that its identity is lost. ok is false if that
+// can't be told.
+func (r *Remains) Self() (self cluster.Member, ok bool) {
+	switch {
+	case r.Reforming():
+		return r.State.Reform.Only, true
+	case r.stop != nil:
+		return r.Membership.Member(r.stop.Self)
+	}
+	others := map[cluster.NodeID]bool{}
+	for _, id := range r.met {
+		others[id] = true
+	}
+	candidates := 0
+	for _, m := range r.Membership.Members {
+		if !others[m.ID] {
+			self, candidates = m, candidates+1
+		}
+	}
+	return self, candidates == 1
+}
+
+// Starts returns a number of starts that is at least the highest one in the request IDs of the member's own
+// commands. If a later run reused such an ID, its caller would get the result of the old command.
+func (r *Remains) Starts(self cluster.NodeID) (uint64, error) {
+	starts := uint64(max(r.Log.Segment, r.record.Segment)) // each start begins a segment
+	for i := r.Log.NextIntact(0); i != 0; {
+		end := r.Log.Reach(i, raftlog.Intact)
+		err := r.Log.Each(i, end+1, func(entries []*raftpb.Entry) error {
+			for _, e := range entries {
+				starts = max(starts, member.StartOf(e, self))
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, err
+		}
+		i = r.Log.NextIntact(end)
+	}
+	return starts, nil
+}
+
+// Damage returns the damage that Read has found in the log, the state and the newest manifest.
+func (r *Remains) Damage() (all []error) {
+	logErr := r.Log.Damage
+	if r.LostEnd {
+		logErr = cmp.Or(logErr, fmt.Errorf("%w in %s", member.ErrLogIncomplete, r.dir.LogPath()))
+	}
+	var manifestErr error
+	if len(r.Snapshots) > 0 {
+		manifestErr = r.Snapshots[0].ManifestErr
+	}
+	for _, err := range []error{r.StateErr, logErr, manifestErr} {
+		if err != nil {
+			all = append(all, err)
+		}
+	}
+	return all
+}

@@ -1,0 +1,139 @@
+package muster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/datadir"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/storage/salvage"
+	"github.com/musterhq/muster/internal/storage/snapshot"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// Remains is what can be read of the data directory of a stopped node; see [OpenRemains].
+type Remains struct {
+	// MachineDir is the directory of the state machine. Open a copy of it, because Open may change it.
+	MachineDir string
+	// Snapshots lists the snapshots, newest first.
+	Snapshots []RemainingSnapshot
+	// LastIndex is the last log index that the node is known to have had. If OpenEnd is set, the end of the
+	// log is lost, and the node may have had more.
+	LastIndex uint64
+	OpenEnd   bool
+	// Alone is set if the node is the only member of its cluster. Otherwise other members may have more.
+	Alone bool
+	// Damage lists the damage outside MachineDir.
+	Damage []error
+
+	dir  *datadir.Dir
+	read *salvage.Remains
+}
+
+// RemainingSnapshot is a snapshot in [Remains].
+type RemainingSnapshot struct {
+	Dir    string // with the files that Checkpoint of the state machine has written; they must not be changed
+	Index  uint64
+	Damage error // nil if all files match their checksums
+}
+
+// IndexRange is a range of log indexes that includes both ends.
+type IndexRange struct {
+	First uint64 `json:"first"`
+	Last  uint64 `json:"last"`
+}
+
+// OpenRemains locks and reads the data directory of a stopped node, however damaged it is. It changes no file.
+// It is for the last copy of the data, if Start and ForceNew refuse the directory: load the newest state that is
+// intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [Restore].
+//
+// The caller must close the result. Errors: ErrData if the directory is in use, or is not that of a node.
+func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
+	d, err := datadir.OpenDamaged(dir, fsys.FromContext(ctx))
+	if err != nil {
+		return nil, classify(err)
+	}
+	read, err := salvage.Read(d)
+	if err != nil {
+		return nil, classify(errors.Join(err, d.Close()))
+	}
+	r := &Remains{
+		MachineDir: d.MachinePath(),
+		LastIndex:  read.Last,
+		OpenEnd:    read.OpenEnd,
+		Alone:      read.Alone,
+		Damage:     read.Damage(),
+		dir:        d,
+		read:       read,
+	}
+	if err := d.Verify(datadir.PartIdentity); err != nil {
+		r.Damage = append(r.Damage, err)
+	}
+	for _, s := range read.Snapshots {
+		err := s.Verify(snapshot.Until(ctx))
+		if err != nil && !errors.Is(err, snapshot.ErrDamaged) {
+			return nil, classify(errors.Join(err, r.Close()))
+		}
+		if err != nil && s.Snapshot != nil {
+			r.Damage = append(r.Damage, err)
+		}
+		r.Snapshots = append(r.Snapshots, RemainingSnapshot{Dir: s.Dir, Index: s.Index, Damage: err})
+	}
+	return r, nil
+}
+
+// Close unlocks the directory.
+func (r *Remains) Close() error {
+	r.read.Close()
+	return r.dir.Close()
+}
+
+// Lost returns the entries after the given index, up to LastIndex, that the log lacks or that are damaged. Index 1
+// is the empty state with which a cluster begins, and is never lost.
+func (r *Remains) Lost(after uint64) (lost []IndexRange) {
+	log := r.read.Log
+	for at := log.Reach(max(after, member.GenesisIndex), raftlog.Intact); at < r.LastIndex; at = log.Reach(at, raftlog.Intact) {
+		gap := IndexRange{First: at + 1, Last: r.LastIndex}
+		if next := log.NextIntact(at); next != 0 {
+			gap.Last = min(gap.Last, next-1)
+		}
+		lost, at = append(lost, gap), gap.Last
+	}
+	return lost
+}
+
+// Replay passes the commands of the entries in the range (after, last] to apply, in batches, as a node does to
+// Apply of its state machine. It skips lost entries. As for [ForceNew], all entries count as committed.
+func (r *Remains) Replay(
+	ctx context.Context, after, last uint64, apply func(through uint64, entries []statemachine.Entry) error,
+) error {
+	log := r.read.Log
+	for first := log.NextIntact(after); first != 0 && first <= last; first = log.NextIntact(after) {
+		after = min(last, log.Reach(first, raftlog.Intact))
+		err := log.Each(first, after+1, func(entries []*raftpb.Entry) error {
+			var commands []statemachine.Entry
+			for _, e := range entries {
+				err := member.EachCommand(e, func(_ wire.RequestID, cmd []byte) {
+					commands = append(commands, statemachine.Entry{Index: e.GetIndex(), Command: cmd})
+				})
+				if err != nil {
+					return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
+				}
+			}
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			return apply(entries[len(entries)-1].GetIndex(), commands)
+		})
+		if err != nil {
+			return classify(err)
+		}
+	}
+	return nil
+}
