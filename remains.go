@@ -66,7 +66,7 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	r := &Remains{
 		MachineDir: d.MachinePath(),
 		LastIndex:  read.Last,
-		OpenEnd:    read.OpenEnd,
+		OpenEnd:    read.OpenEnd || read.Log.Doubt().Damaged,
 		Alone:      read.Alone,
 		Damage:     read.Damage(),
 		dir:        d,

@@ -139,6 +139,9 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 	if r.Outdated != "" {
 		line("outdated", "%s", r.Outdated)
 	}
+	if r.Damage != "" {
+		line("damaged", "%s; the member repairs that when it starts after force-new", r.Damage)
+	}
 	line("last entry", "term %d, index %d", r.LastTerm, r.LastIndex)
 	line("term", "%d", r.Term)
 	line("committed", "at least to index %d; %d later entries may be committed or not", r.Committed, r.LastIndex-r.Committed)

@@ -47,6 +47,10 @@ serves at once.
 FILE may also be the data directory of a stopped etcd, and the same as DIR. That includes the
 writes that are only in etcd's log; --wal-dir names the log if it is elsewhere.
 
+Likewise FILE may be the data directory of a stopped muster member, even a damaged one. The
+command then restores what is intact, and lists what is missing. If FILE is the same as DIR,
+it moves the member's files to a subdirectory.
+
 The new cluster has a new ID, so members of the old cluster can't connect to it.
 Keys, their history, leases, users, roles and alarms are restored.
 
@@ -153,13 +157,15 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 		switch {
 		case len(args) == 0:
 			return a.restoreBackup(cmd, out, source, dir, opt)
+		case isMemberDirectory(args[0]): // handled below
 		case isTarget(args[0]) && likeEtcdutl:
 			return exit.Usagef("%s is not a snapshot file; to restore the backups in it, run `muster restore --from %s`",
 				args[0], shellWord(args[0]))
 		case isTarget(args[0]):
 			source.config.Location = args[0]
 			return a.restoreBackup(cmd, out, source, dir, opt)
-		case source != nil && source.givenFlag() != "":
+		}
+		if source != nil && source.givenFlag() != "" {
 			return exit.Usagef("--%s needs --from TARGET; it does not apply to a snapshot", source.givenFlag())
 		}
 		if etcddata.IsDirectory(args[0]) {
@@ -171,10 +177,14 @@ func (a *app) addRestore(cmd *cobra.Command, likeEtcdutl bool) {
 		progress := a.newProgress()
 		opt.Progress = func(percent int) { progress("restoring: %d %%", percent) }
 		var r muster.Restoration
-		err = a.readSnapshot(cmd.Context(), args[0], func(ctx context.Context, file io.Reader) (err error) {
-			r, err = snapshot.Restore(ctx, file, dir, opt)
-			return err
-		})
+		if isMemberDirectory(args[0]) {
+			r, err = a.restoreStopped(cmd, args[0], dir, opt)
+		} else {
+			err = a.readSnapshot(cmd.Context(), args[0], func(ctx context.Context, file io.Reader) (err error) {
+				r, err = snapshot.Restore(ctx, file, dir, opt)
+				return err
+			})
+		}
 		if err == nil {
 			err = etcddata.Supersede(dir, several || likeEtcdutl)
 		}

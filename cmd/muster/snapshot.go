@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/client"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/salvage"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server"
@@ -35,9 +36,12 @@ create a new cluster from it. For regular backups, see ` + "`muster help backup`
 
 func (a *app) snapshotSaveCommand() *cobra.Command {
 	var overwrite bool
-	cmd := a.serverCommand(&cobra.Command{
+	var dir string
+	var stopped salvage.Options
+	var cmd *cobra.Command
+	cmd = a.serverCommand(&cobra.Command{
 		Use:   "save FILE",
-		Short: "Save a snapshot of a running member to a new file",
+		Short: "Save a snapshot of a running or stopped member to a new file",
 		Long: `Save a snapshot of a running member to FILE. The snapshot has all writes that this
 member has applied, so use a member that is up to date. The data is written to
 FILE.part first, and renamed when it is complete and verified. A FILE that exists and
@@ -47,7 +51,12 @@ If FILE ends in .gz, .zst, .zip, .tar, .tar.gz or .tar.zst, it gets that format.
 is -, the plain snapshot goes to standard output; keep it only if the exit code is 0.
 
 The member prepares the file on its own disk, where it needs up to three times the size
-of all keys and values.`,
+of all keys and values.
+
+With --data-dir, the command reads the data directory of a stopped member instead, and
+changes nothing in it. If files are damaged, it saves the newest state that is intact,
+and lists the revisions, log entries and keys that are missing. It prepares the file
+beside FILE, where it needs up to five times the size of all keys and values.`,
 		Args: wantArgs(1, 1),
 	}, func(ctx context.Context, s *session, args []string) error {
 		start, file, save := time.Now(), args[0], a.saveSnapshot
@@ -55,6 +64,14 @@ of all keys and values.`,
 			save, s.Writer = a.streamSnapshot, a.err
 		} else if err := checkSnapshotName(file, overwrite); err != nil {
 			return err
+		}
+		switch s.local = cmd.Flags().Changed("data-dir"); {
+		case s.local && cmd.Flags().Changed("endpoint"):
+			return exit.Usagef("--data-dir and --endpoint can't be used together")
+		case s.local:
+			return a.saveStopped(context.WithoutCancel(ctx), s.output, dir, file, stopped)
+		case stopped.SkipLost:
+			return exit.Usagef("--skip-lost-entries needs --data-dir")
 		}
 		n, err := save(context.WithoutCancel(ctx), s, file) // --timeout limits only the time to connect
 		if err != nil {
@@ -66,6 +83,9 @@ of all keys and values.`,
 		})
 	})
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace FILE if it exists, once the new snapshot is complete and verified")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "read this data directory of a stopped member, even if it is damaged")
+	cmd.Flags().BoolVar(&stopped.SkipLost, "skip-lost-entries", false,
+		"with --data-dir: also apply the log entries after a lost one, although their results may then differ")
 	return cmd
 }
 

@@ -193,6 +193,12 @@ func (d *Disk) openLog() (err error) {
 		return fmt.Errorf("open log: %w", err)
 	}
 	d.TornLog = d.Log.Torn()
+	if known.StopAfter(newest) != nil && d.Log.Doubt() != (raftlog.Doubt{}) {
+		// acceptLog has found all entries that the log had when the node stopped.
+		if err := d.Log.EndDoubt(); err != nil {
+			return err
+		}
+	}
 	return d.Journal.Update(func(r *damage.Record) { r.Segment, r.Stop = newest+1, nil })
 }
 

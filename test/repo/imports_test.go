@@ -51,6 +51,7 @@ var allowed = map[string]string{
 	"test":                 public + "internal/testkit",
 
 	"internal/storage/recovery": "cluster internal/core internal/network/wire internal/node/member internal/storage",
+	"internal/storage/salvage":  "cluster internal/core internal/network/wire internal/node/member internal/storage",
 
 	// The store and the server use the library as other programs do.
 	"kv":            formats + files + "statemachine internal/descriptors",

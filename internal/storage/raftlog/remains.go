@@ -65,6 +65,9 @@ func (r *Remains) Close() {
 	r.log.segments = nil
 }
 
+// Doubt returns what earlier starts have dropped from the end of the log; see [Log.Doubt].
+func (r *Remains) Doubt() Doubt { return r.summary.doubt }
+
 // search returns the position of the first slot whose index is at least i, and whether its index is i.
 func (r *Remains) search(i uint64) (int, bool) {
 	return slices.BinarySearchFunc(r.slots, i, func(s slot, i uint64) int { return cmp.Compare(s.index, i) })

@@ -88,18 +88,23 @@ func (e *Engine) snapshotState(db string) (*State, error) {
 // WithSnapshot opens a new engine on the database of the snapshot in dir, calls use, and closes
 // the engine. It purges nothing. A missing snapshot is an error.
 func (e *Engine) WithSnapshot(dir string, use func(*Database) error) error {
-	e.Dir = dir
-	if _, err := e.FS.Stat(e.Path(SnapshotDB)); err != nil {
+	if _, err := e.FS.Stat(e.FS.PathJoin(dir, SnapshotDB)); err != nil {
 		return fmt.Errorf("kv: no snapshot of a store in %s: %w", dir, err)
 	}
+	return e.WithDatabase(dir, SnapshotDB, use)
+}
+
+// WithDatabase is like WithSnapshot for the database with the given name in dir.
+func (e *Engine) WithDatabase(dir, name string, use func(*Database) error) error {
+	e.Dir = dir
 	e.cache = pebble.NewCache(e.CacheBytes)
 	defer e.cache.Unref()
-	d, err := e.openDatabase(SnapshotDB)
+	d, err := e.openDatabase(name)
 	if err != nil {
 		return fmt.Errorf("kv: %w", err)
 	}
 	e.setLive(d)
-	return errors.Join(use(d), e.setLive(nil).DB.Close(), e.FS.RemoveAll(e.Path(SnapshotDB, "LOCK")))
+	return errors.Join(use(d), e.setLive(nil).DB.Close(), e.FS.RemoveAll(e.Path(name, "LOCK")))
 }
 
 // Restore replaces the database by a copy of the snapshot in dir; see kv.Store.Restore. It calls

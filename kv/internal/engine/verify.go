@@ -184,7 +184,7 @@ func (e *Engine) verifyTables(dir string, files []string, pace func(n int) error
 // ValidateBlockChecksums is not used, because it decompresses each block, and skips the blocks
 // that hold older versions of values.
 func (e *Engine) verifyTable(path string, pace func(n int) error) error {
-	t, err := e.openTable(path)
+	t, err := e.OpenTable(path)
 	if err != nil {
 		return err
 	}
@@ -206,34 +206,29 @@ func (e *Engine) verifyTable(path string, pace func(n int) error) error {
 		if h.Length == 0 {
 			continue // the table has no such block
 		}
-		if h.Length > uint64(t.file.Size()) {
-			return damageIn(path, fmt.Errorf("the block at byte %d is larger than the file", h.Offset))
-		}
-		n := int(h.Length) + block.TrailerLen
-		if err := pace(n); err != nil {
+		if err := pace(int(min(h.Length, uint64(t.file.Size()))) + block.TrailerLen); err != nil {
 			return err
 		}
-		buf = slices.Grow(buf[:0], n)[:n]
-		if err := t.readBlock(buf, h); err != nil {
+		if buf, err = t.ReadBlock(buf, h); err != nil {
 			return readError(path, err)
 		}
 	}
 	return nil
 }
 
-// table is a table that is read without a database.
-type table struct {
+// Table is a table that is read without a database.
+type Table struct {
 	*sstable.Reader
 	file objstorage.Readable
 }
 
-// openTable opens a table. Damage in it does not stop the store.
-func (e *Engine) openTable(path string) (table, error) {
+// OpenTable opens a table. Damage in it does not stop the store.
+func (e *Engine) OpenTable(path string) (Table, error) {
 	f, err := readOnlyFS{e.FS}.Open(path)
 	if err != nil {
-		return table{}, readError(path, err)
+		return Table{}, readError(path, err)
 	}
-	var t table
+	var t Table
 	if t.file, err = sstable.NewSimpleReadable(f); err == nil {
 		t.Reader, err = sstable.NewReader(context.Background(), t.file, e.readOnlyOptions().MakeReaderOptions())
 	}
@@ -243,10 +238,15 @@ func (e *Engine) openTable(path string) (table, error) {
 	return t, readError(path, err)
 }
 
-// readBlock fills buf with a block and its trailer, and verifies the checksum.
-func (t table) readBlock(buf []byte, h block.Handle) error {
-	if err := t.file.ReadAt(context.Background(), buf, int64(h.Offset)); err != nil || len(buf) > maxUnchecked {
-		return err
+// ReadBlock reads a block with its trailer, and verifies the checksum. It reuses buf if that is large enough.
+func (t Table) ReadBlock(buf []byte, h block.Handle) ([]byte, error) {
+	if h.Length > uint64(t.file.Size()) {
+		return buf, fmt.Errorf("the block at byte %d is larger than the file", h.Offset)
 	}
-	return checkBlock(buf, int64(h.Offset))
+	n := int(h.Length) + block.TrailerLen
+	buf = slices.Grow(buf[:0], n)[:n]
+	if err := t.file.ReadAt(context.Background(), buf, int64(h.Offset)); err != nil || n > maxUnchecked {
+		return buf, err
+	}
+	return buf, checkBlock(buf, int64(h.Offset))
 }

@@ -1,0 +1,100 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// The methods in this file read the database of a stopped store, which may be damaged. They don't change it.
+
+// FindDatabase returns the path of the database in dir, which is the directory of a store or a snapshot. It
+// returns "" if there is none.
+func (e *Engine) FindDatabase(dir string) string {
+	stopped := Engine{Options: e.Options, Dir: dir}
+	names, _ := e.FS.List(dir)
+	slices.Sort(names) // of two databases, the later one may be incomplete
+	name, err := stopped.readCurrent()
+	if err != nil || !slices.Contains(names, name) {
+		i := slices.IndexFunc(names, func(name string) bool { return name == SnapshotDB || isDBName(name) })
+		if i < 0 {
+			return ""
+		}
+		name = names[i]
+	}
+	return stopped.Path(name)
+}
+
+// ListTables returns the tables that the manifest of the database at path lists, whether they exist or not.
+func (e *Engine) ListTables(path string) ([]pebble.SSTableInfo, error) {
+	if err := e.verifyMetadata(path); err != nil {
+		return nil, err
+	}
+	opt := e.readOnlyOptions()
+	opt.DisableConsistencyCheck = true
+	db, err := pebble.Open(path, opt)
+	if err != nil {
+		return nil, readError(path, err)
+	}
+	levels, err := db.SSTables()
+	return slices.Concat(levels...), errors.Join(err, db.Close())
+}
+
+// TableName returns the name of the file of a table.
+func TableName(t pebble.SSTableInfo) string { return t.BackingSSTNum.String() + tableSuffix }
+
+// VerifyStopped verifies the database at path, and returns its state.
+func (e *Engine) VerifyStopped(path string, pace func(n int) error) (*State, error) {
+	tables, err := e.ListTables(path)
+	for _, t := range tables {
+		if err == nil {
+			err = e.verifyTable(e.FS.PathJoin(path, TableName(t)), pace)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return e.snapshotState(path)
+}
+
+// CopyStopped makes the empty directory dir that of a store with a copy of the database at path. Tables are
+// hard-linked if possible. If path is "", the store is empty. Its database is [FirstDB].
+func (e *Engine) CopyStopped(path, dir string) error {
+	target := Engine{Options: e.Options, Dir: dir}
+	db := target.Path(FirstDB)
+	if err := e.FS.MkdirAll(db, 0o700); err != nil {
+		return err
+	}
+	if err := target.writeCurrent(FirstDB); err != nil || path == "" {
+		return err
+	}
+	names, err := e.FS.List(path)
+	for _, name := range names {
+		from, to := e.FS.PathJoin(path, name), e.FS.PathJoin(db, name)
+		switch {
+		case err != nil:
+		case isTable(name):
+			err = vfs.LinkOrCopy(e.FS, from, to)
+		case name != "LOCK":
+			err = vfs.Copy(e.FS, from, to)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("copy database %s: %w", path, err)
+	}
+	return nil
+}
+
+// ReadError returns an error from reading the file at path as a statemachine.ErrDamaged, unless the operating
+// system has refused the read for another reason.
+func ReadError(path string, err error) error { return readError(path, err) }
+
+// HasCompleteIndex reports whether each version in db has an entry in the index.
+func HasCompleteIndex(db pebble.Reader) (bool, error) {
+	var x Index
+	err := x.load(db)
+	return x.Complete(), err
+}

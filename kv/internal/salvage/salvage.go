@@ -1,0 +1,227 @@
+// Package salvage copies what is intact in a damaged database to a new one, and finds out what is missing.
+//
+// Pebble fails a whole read at a damaged block, so the tables are merged here, block by block. The index of a table
+// gives the range of keys that a lost block had. The event log and the index of the store name the versions in it.
+package salvage
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/kv/internal/engine"
+	"github.com/musterhq/muster/kv/internal/mvcc"
+)
+
+// Loss says what a store lacks; see kv.Loss.
+type Loss struct {
+	Keys   []LostKey  `json:"keys,omitempty"`
+	Ranges []KeyRange `json:"key_ranges,omitempty"`
+
+	HistoryBefore int64 `json:"history_before,omitempty"`
+	Leases        bool  `json:"leases,omitempty"`
+	Users         bool  `json:"users,omitempty"`
+	Applied       bool  `json:"applied_index,omitempty"`
+}
+
+// LostKey is a key whose newest version is lost; see kv.LostKey.
+type LostKey struct {
+	Key      []byte `json:"key"`
+	Revision int64  `json:"revision"`
+	Kept     int64  `json:"kept_revision,omitempty"`
+}
+
+// KeyRange is a range of keys; see kv.KeyRange.
+type KeyRange struct {
+	First []byte `json:"first"`
+	Last  []byte `json:"last"`
+}
+
+// salvager is the state of one call of Copy.
+type salvager struct {
+	engine *engine.Engine
+	to     *engine.Database
+	batch  *pebble.Batch
+
+	lost    []span
+	damage  []error
+	missing map[string]mvcc.Revision // the newest lost version of each key
+	history bool                     // a version is lost, or may be
+}
+
+// Copy writes the intact records of the database at path to the empty database to, which e has opened. applied
+// is the index that the database is known to have reached, or 0. Copy also returns the damage that it has met.
+func Copy(ctx context.Context, e *engine.Engine, path string, applied uint64, to *engine.Database) (Loss, []error, error) {
+	s := &salvager{engine: e, to: to, batch: to.DB.NewBatch(), missing: map[string]mvcc.Revision{}}
+	defer s.batch.Close()
+	tables, err := s.findTables(path)
+	if err != nil {
+		return Loss{}, nil, err
+	}
+	var newest int64 // revision of a version
+	err = s.merge(ctx, tables, func(key, value []byte) error {
+		if _, _, r, ok := mvcc.SplitVersion(key, nil); ok {
+			newest = max(newest, r.Main)
+		}
+		return s.set(key, value)
+	})
+	if err = cmp.Or(err, s.flush()); err != nil {
+		return Loss{}, nil, err
+	}
+	loss, err := s.finish(applied, newest)
+	return loss, s.damage, err
+}
+
+// lose records that the records in a span may be lost.
+func (s *salvager) lose(keys span, cause error) {
+	s.lost, s.damage = append(s.lost, keys), append(s.damage, cause)
+}
+
+// lostIn reports whether a record in [lower, upper) may be lost.
+func (s *salvager) lostIn(lower, upper []byte) bool {
+	return slices.ContainsFunc(s.lost, func(l span) bool {
+		return bytes.Compare(l.from, upper) < 0 && bytes.Compare(lower, l.to) <= 0
+	})
+}
+
+// batchBytes is the size at which the batch is written.
+const batchBytes = 4 << 20
+
+func (s *salvager) set(key, value []byte) error {
+	if err := s.batch.Set(key, value, nil); err != nil || s.batch.Len() < batchBytes {
+		return err
+	}
+	return s.flush()
+}
+
+// flush writes the batch. On a full disk it fails, where further writes would wait for ever.
+func (s *salvager) flush() error {
+	defer s.batch.Reset()
+	return cmp.Or(s.to.DB.Apply(s.batch, pebble.NoSync), s.engine.Flush(s.to))
+}
+
+// finish finds out what is missing, and writes the state. newest is the highest revision of a version.
+func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
+	st, err := engine.ReadState(s.to.DB, nil)
+	if err != nil {
+		return loss, err
+	}
+	indexed, err := engine.HasCompleteIndex(s.to.DB)
+	if err = cmp.Or(err, s.findMissing()); err != nil {
+		return loss, err
+	}
+	if loss.Keys, err = s.lostKeys(); err != nil {
+		return loss, err
+	}
+	stale := st.Applied < applied || st.Applied == 0 || newest > st.Current && !st.Unfinished
+	if stale { // the newest record of the state is lost
+		for _, r := range s.missing {
+			newest = max(newest, r.Main)
+		}
+		st = &engine.State{Applied: max(st.Applied, applied), Current: max(st.Current, newest)}
+		loss.Applied = applied == 0
+	}
+	eventsNameAll := !stale && st.Compacted <= 0 && !s.lostIn(mvcc.EventBounds(mvcc.Revision{}))
+	if indexNamesAll := indexed && !stale && !s.lostIn(mvcc.IndexBounds()); !eventsNameAll && !indexNamesAll {
+		loss.Ranges = s.lostRanges()
+	}
+	loss.Leases = s.lostIn(mvcc.LeaseBounds())
+	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
+	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
+		st.Compacted, loss.HistoryBefore = st.Current, st.Current
+	}
+	lower, upper := mvcc.IndexBounds()
+	if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
+		return loss, err
+	}
+	return loss, s.engine.Rewrite(s.to, *st, mvcc.IndexStateKey())
+}
+
+// findMissing looks up each version that the event log or the index names.
+func (s *salvager) findMissing() error {
+	var events []mvcc.Event
+	lower, upper := mvcc.EventBounds(mvcc.Revision{})
+	err := engine.Scan(s.to.DB, lower, upper, func(key, record []byte) (err error) {
+		events, err = mvcc.AppendEvents(events[:0], key, record)
+		for _, e := range events {
+			err = cmp.Or(err, s.check(e.Key, e.Revision, e.Deleted))
+		}
+		return err
+	})
+	lower, upper = mvcc.IndexBounds()
+	return cmp.Or(err, engine.Scan(s.to.DB, lower, upper, func(key, value []byte) error {
+		user, _, r, ok := mvcc.SplitVersion(key, nil)
+		if !ok {
+			return errors.New("damaged store: can't decode an entry of the index")
+		}
+		return s.check(user, r, len(value) == 0)
+	}), s.flush())
+}
+
+// check records a version as missing if the new database lacks it. A delete has no value, so it is written again.
+func (s *salvager) check(user []byte, r mvcc.Revision, deleted bool) error {
+	key := mvcc.AppendSuffix(mvcc.AppendPrefix(nil, user), r)
+	if !slices.ContainsFunc(s.lost, func(l span) bool { return l.contains(key) }) {
+		return nil
+	}
+	switch _, ok, err := engine.Get(s.to.DB, key); {
+	case ok || err != nil:
+		return err
+	case deleted:
+		return s.set(key, nil)
+	}
+	if s.history = true; s.missing[string(user)].Less(r) {
+		s.missing[string(user)] = r
+	}
+	return nil
+}
+
+// lostKeys returns the keys whose newest version is missing, sorted.
+func (s *salvager) lostKeys() (keys []LostKey, err error) {
+	it, err := s.to.DB.NewIter(nil)
+	if err != nil {
+		return nil, err
+	}
+	for user, r := range s.missing {
+		lost := LostKey{Key: []byte(user), Revision: r.Main}
+		if prefix := mvcc.AppendPrefix(nil, lost.Key); it.SeekGE(prefix) && bytes.HasPrefix(it.Key(), prefix) {
+			_, _, kept, _ := mvcc.SplitVersion(it.Key(), nil)
+			if r.Less(kept) {
+				continue
+			}
+			if len(it.Value()) > 0 { // not a delete
+				lost.Kept = kept.Main
+			}
+		}
+		keys = append(keys, lost)
+	}
+	slices.SortFunc(keys, func(a, b LostKey) int { return bytes.Compare(a.Key, b.Key) })
+	return keys, it.Close()
+}
+
+// lostRanges returns the user keys of the lost spans.
+func (s *salvager) lostRanges() (ranges []KeyRange) {
+	lower, upper := mvcc.VersionBounds()
+	slices.SortFunc(s.lost, func(a, b span) int { return bytes.Compare(a.from, b.from) })
+	var end []byte // of the last range
+	for _, l := range s.lost {
+		if bytes.Compare(l.from, upper) >= 0 || bytes.Compare(l.to, lower) < 0 || bytes.Compare(l.to, end) <= 0 {
+			continue
+		}
+		if len(ranges) == 0 || bytes.Compare(l.from, end) > 0 {
+			ranges = append(ranges, KeyRange{})
+			if bytes.Compare(l.from, lower) > 0 {
+				ranges[len(ranges)-1].First = mvcc.UserKeyAt(l.from)
+			}
+		}
+		r := &ranges[len(ranges)-1]
+		if r.Last, end = nil, l.to; bytes.Compare(end, upper) < 0 {
+			r.Last = mvcc.UserKeyAt(end)
+		}
+	}
+	return ranges
+}
