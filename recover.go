@@ -58,8 +58,15 @@ func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
 // Compare returns a positive number if r is the better member to re-form the cluster
-// around, because its log is more up to date (Raft thesis, section 3.6.1).
+// around, because its log is more up to date (Raft thesis, section 3.6.1). A member that is
+// known to lack acknowledged writes is worse than the others of its generation, whatever its log is.
 func (r *Inspection) Compare(o *Inspection) int {
+	if lacks := (*recovery.Report)(r).LacksWrites(); r.Generation == o.Generation && lacks != (*recovery.Report)(o).LacksWrites() {
+		if lacks {
+			return -1
+		}
+		return 1
+	}
 	return cmp.Or(cmp.Compare(r.Generation, o.Generation), cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex))
 }
 

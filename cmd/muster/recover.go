@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -26,7 +27,8 @@ were put back from copies that were taken at different times.
   1. Stop all survivors, and run on each one:
        muster recover inspect --data-dir DIR
   2. Choose the survivor with the highest generation, then last term, then last
-     index. Run the command that inspect has printed for it:
+     index, unless inspect or ` + "`muster why`" + ` names the member to keep. Run the
+     command that inspect has printed for it:
        muster recover force-new --data-dir DIR --cluster NAME
   3. Start this member. Start all others with empty data directories: they join.`,
 	}
@@ -155,6 +157,10 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
 	switch {
+	case (*recovery.Report)(r).LacksWrites():
+		printf(w, "\nDon't re-form the cluster from this member: %s.\n", r.Outdated)
+		fmt.Fprintln(w, "Only if that directory is lost, or its writes are not wanted, run force-new here with --outdated.")
+		return
 	case r.NeedsOutdated():
 		printf(w, "\nThis member is outdated: %s.\n", r.Unfit)
 	case r.Unfit != "":

@@ -99,6 +99,7 @@ func (r *Recovered) DecideReform(self cluster.NodeID, docs StateStore) error {
 	// A rolled-back disk is safe to use again: the new generation excludes all members that may hold
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
+	next.Diverged = nil
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: r.Term + 1, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	if err := docs.SaveState(next); err != nil {
 		return err

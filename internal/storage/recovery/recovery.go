@@ -211,23 +211,44 @@ func (p *stopped) report() Report {
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
+	if keep, ok := p.betterCopy(); ok && h.State.Outdated == "" {
+		r.Outdated = fmt.Sprintf("the cluster has lost acknowledged writes, which %s has: keep the data directory of %[1]s", keep)
+	}
 	r.Unfit = p.unfit(&r)
 	return r
 }
 
+// betterCopy returns the name of the member to keep, if the cluster has stopped because its
+// members' logs differ, and that is another member.
+func (p *stopped) betterCopy() (name string, ok bool) {
+	if len(p.held.State.Diverged) == 0 {
+		return "", false
+	}
+	keep := p.held.State.Diverged.Keep()
+	return keep.Name, keep.ID != p.self.NodeID
+}
+
 // These are the messages with which ForceNew refuses a member that an earlier ForceNew has
-// excluded, and a member whose disk was put back. Options.Outdated overrides both refusals.
+// excluded, a member whose disk was put back, and a member that lacks acknowledged writes.
+// Options.Outdated overrides these refusals.
 const (
 	outdated   = "the cluster was re-formed without it: take a member of the new one, unless that was a mistake"
 	rolledBack = "its data directory is an old copy: re-form the cluster around another member, unless this one has the most data"
+	diverged   = "another member has acknowledged writes that it lacks, whatever their last terms are: take that member"
 )
 
 // NeedsOutdated reports whether ForceNew accepts the member only with Options.Outdated.
-func (r *Report) NeedsOutdated() bool { return r.Unfit == outdated || r.Unfit == rolledBack }
+func (r *Report) NeedsOutdated() bool {
+	return r.Unfit == outdated || r.Unfit == rolledBack || r.Unfit == diverged
+}
+
+// LacksWrites reports whether another member is known to have acknowledged writes that this one lacks.
+func (r *Report) LacksWrites() bool { return r.Unfit == diverged }
 
 // unfit returns why the cluster can't be re-formed around the member, or "".
 func (p *stopped) unfit(r *Report) string {
 	h := &p.held
+	_, lacksWrites := p.betterCopy()
 	switch {
 	case h.State.Stage == wire.Removed:
 		return fmt.Sprintf("it was removed from the cluster at index %d: take another member's", h.State.Tombstone)
@@ -239,6 +260,8 @@ func (p *stopped) unfit(r *Report) string {
 		return "its log holds its own removal: take another member's"
 	case h.State.Outdated != "":
 		return outdated
+	case lacksWrites:
+		return diverged
 	case h.State.RolledBack != "":
 		return rolledBack
 	}

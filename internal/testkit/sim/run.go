@@ -90,6 +90,9 @@ func (w *World) live(script Script) {
 		w.checkWatches()
 		w.checkHistories()
 	}
+	if w.failure == "" && !w.plan.keyspace && w.seed%rollbackRuns == 0 {
+		w.rollBack()
+	}
 }
 
 // close closes the state machines of all running processes.
