@@ -158,6 +158,7 @@ func (w *World) resolveDoubts() {
 		if err := p.log.EndDoubt(); err != nil {
 			w.fail("%s: end the doubt: %v", p, err)
 		}
+		p.node.kill() // the member reads the doubt when it starts
 	}
 }
 

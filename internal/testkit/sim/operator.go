@@ -163,6 +163,9 @@ func (o *operators) mayWipe(n *node) bool {
 	if o.waiting() > 0 || len(t.latest.Leaving) > 0 || len(o.lost()) > 0 {
 		return false
 	}
+	if slices.ContainsFunc(o.w.nodes, (*node).lacksEntries) {
+		return false
+	}
 	voters := t.latest.Voters()
 	if t.latestAt == 0 { // still founding, or just founded
 		return o.w.plan.founders > 2 && !slices.ContainsFunc(o.w.nodes, func(n *node) bool { return n.lives > 0 })
