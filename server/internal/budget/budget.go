@@ -158,7 +158,7 @@ func (a *Account) Reserve(ctx context.Context, n int64) (*Reservation, error) {
 	b, own := a.budget, a.shareFor(n)
 	r := &Reservation{account: a, bytes: n}
 	b.mu.Lock()
-	if own.queue.len == 0 && b.place(r, own) {
+	if own.queue.len == 0 && b.place(r, own) || b.overtake(r, own) {
 		b.mu.Unlock()
 		return r, nil
 	}
@@ -262,34 +262,7 @@ func Fit(ctx context.Context, open func() *Account, build func(allowed int64) (n
 	}
 }
 
-// place puts r into its own share or into that of large responses, and reports whether
-// there was room.
-func (b *Budget) place(r *Reservation, own *share) bool {
-	switch {
-	case own.used == 0 || own.hasRoom(r.bytes):
-		r.hold(own)
-	case b.large.queue.len == 0 && b.large.hasRoom(r.bytes):
-		r.hold(&b.large)
-	default:
-		return false
-	}
-	return true
-}
-
 func (b *Budget) shares() [3]*share { return [...]*share{&b.large, &b.medium, &b.watches} }
-
-// admit wakes the waiters for which there is room.
-func (b *Budget) admit() {
-	for _, s := range b.shares() {
-		for s.queue.len > 0 {
-			w := s.queue.first()
-			if !b.place(w.wants, s) {
-				break
-			}
-			s.queue.admit(w)
-		}
-	}
-}
 
 // Totals are counted from the creation of a budget.
 type Totals struct {

@@ -95,21 +95,50 @@ func (q *request) waits() bool {
 	}
 }
 
-func TestLargeRequestIsNotOvertaken(t *testing.T) {
+func TestRequestThatFitsOvertakes(t *testing.T) {
 	run(t, func(t *testing.T, r *rig) {
 		first, huge, later := r.alone(10*mib), r.alone(1000*mib), r.alone(10*mib)
-		if first.waits() || !huge.waits() || !later.waits() {
-			t.Fatal("only the first request may run")
+		if first.waits() || !huge.waits() || later.waits() {
+			t.Fatal("only the request that doesn't fit may wait")
+		}
+		queued := r.alone(30 * mib)
+		if later.Release(); queued.waits() {
+			t.Fatal("a waiter that fits now still waits")
 		}
 		first.Release()
-		if huge.waits() || !later.waits() {
-			t.Fatal("a request above the limit must run, and alone")
+		small, last := r.alone(3*mib), r.alone(10*mib)
+		if small.waits() || !last.waits() {
+			t.Fatal("only an idle share may be used while the huge request waits for its overtakers")
+		}
+		queued.Release()
+		if huge.waits() || !last.waits() {
+			t.Fatal("a request above the limit must run, and alone in its share")
 		}
 		huge.Resize(38 * mib)
-		if later.waits() {
+		if last.waits() {
 			t.Fatal("the bytes that were sent are not given back")
 		}
 	})
+}
+
+func TestOvertakersDoNotStarveLargeRequest(t *testing.T) {
+	for _, size := range []int64{mib, 3 * mib, 10 * mib} {
+		run(t, func(t *testing.T, r *rig) {
+			conn := newConn() // overtakers on the same connection must not cost it the turn
+			held := []*request{r.alone(size), r.alone(10 * mib)}
+			huge := r.reserve(r.account(conn), 47*mib)
+			for i := 0; huge.waits(); i++ {
+				if i == 10 {
+					t.Fatalf("requests of %d bytes starve a large one", size)
+				}
+				held = append(held, r.reserve(r.account(conn), size), r.alone(size))
+				if !held[0].waits() {
+					held[0].Release()
+					held = held[1:]
+				}
+			}
+		})
+	}
 }
 
 func TestMediumRequestsAndWatchesPassLargeOnes(t *testing.T) {
@@ -126,7 +155,7 @@ func TestMediumRequestsAndWatchesPassLargeOnes(t *testing.T) {
 	})
 }
 
-func TestMediumRequestsBorrowUntilALargeOneWaits(t *testing.T) {
+func TestMediumRequestsBorrowWithoutStarvingALargeOne(t *testing.T) {
 	run(t, func(t *testing.T, r *rig) {
 		var held []*request
 		for range 28 {
@@ -135,10 +164,14 @@ func TestMediumRequestsBorrowUntilALargeOneWaits(t *testing.T) {
 		if held[27].waits() {
 			t.Fatal("the share of large responses is not used")
 		}
-		medium, large := r.alone(2*mib), r.alone(4*mib)
+		medium, later, large := r.alone(2*mib), r.alone(2*mib), r.alone(4*mib)
 		held[27].Release()
+		if medium.waits() {
+			t.Error("a medium request waits although there is room")
+		}
 		held[26].Release()
-		if !medium.waits() && large.waits() {
+		held[25].Release()
+		if !later.waits() && large.waits() {
 			t.Error("a medium request has taken the room that a large one waits for")
 		}
 		if large.waits() {
@@ -163,7 +196,7 @@ func TestConnectionsTakeTurns(t *testing.T) {
 func TestWaitEndsWithContextOrBudget(t *testing.T) {
 	run(t, func(t *testing.T, r *rig) {
 		r.alone(40 * mib)
-		first, second, third := r.alone(40*mib), r.alone(4*mib), r.alone(40*mib)
+		first, second, third := r.alone(40*mib), r.alone(4*mib), r.alone(40*mib) // the second doesn't wait
 		first.cancel()
 		if first.waits() || !errors.Is(first.err, context.Canceled) || second.waits() {
 			t.Errorf("the canceled request got %v, and must make way for the next", first.err)
@@ -172,7 +205,7 @@ func TestWaitEndsWithContextOrBudget(t *testing.T) {
 		if third.waits() || !errors.Is(third.err, ErrClosed) {
 			t.Errorf("after Close: %v", third.err)
 		}
-		if st := r.Stats(); st.Used != 44*mib || st.Requests != 0 || st.Waits != 3 {
+		if st := r.Stats(); st.Used != 44*mib || st.Requests != 0 || st.Waits != 2 {
 			t.Errorf("got %+v", st)
 		}
 	})
@@ -264,17 +297,22 @@ func TestClosedConnectionReleasesItsResponses(t *testing.T) {
 	})
 }
 
-func TestLogNamesTheLargestUser(t *testing.T) {
+func TestLogNamesTheLargestHolder(t *testing.T) {
 	run(t, func(t *testing.T, r *rig) {
-		r.reserve(r.Open(Request{Client: Client{Addr: "192.0.2.1:1"}, User: "ann", Prefix: "/a/"}), 48*mib)
+		r.reserve(r.Open(Request{Client: Client{Addr: "192.0.2.1:1"}, User: "ann", Prefix: "/a/"}), 5*mib)
 		for port := range 3 {
 			client := Client{Addr: fmt.Sprint("192.0.2.2:", port)}
-			r.reserve(r.Open(Request{Client: client, User: "bob\nlevel=ERROR", Prefix: "/b/"}), 20*mib)
+			r.reserve(r.Open(Request{Client: client, User: "bob\nlevel=ERROR", Prefix: "/b/"}), 3*mib)
+		}
+		r.reserve(r.Open(Request{User: "waiter"}), 200*mib)
+		r.reserve(r.Open(Request{User: "overtaker"}), 20*mib)
+		if addr, bytes := r.Holder(); !strings.HasPrefix(addr, "192.0.2.2:") || bytes != 9*mib {
+			t.Errorf("the holder is %s with %d bytes", addr, bytes)
 		}
 		time.Sleep(25 * time.Second)
 		got := r.logged()
 		if strings.Count(got, "\n") != 3 || !strings.Contains(got, `user="bob\nlevel=ERROR" addr=192.0.2.2:`) ||
-			!strings.Contains(got, "prefix=/b/ responses=3 bytes=62914560 waiting=3") {
+			!strings.Contains(got, "prefix=/b/ responses=3 bytes=9437184 waiting=1") {
 			t.Errorf("logged:\n%s", got)
 		}
 	})

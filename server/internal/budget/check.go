@@ -33,7 +33,7 @@ func (b *Budget) check() {
 	var waits, stalls []any // attributes of lines for the log
 	if st.Noticeable() {
 		b.waitsLog.Do(func() {
-			waits = append(b.largestUser().attrs(), "waiting", st.Requests, "longest", st.Longest.Round(time.Millisecond), "limit", b.limit)
+			waits = append(b.largestHolder().attrs(), "waiting", st.Requests, "longest", st.Longest.Round(time.Millisecond), "limit", b.limit)
 		})
 	}
 	stalled := b.takeStalled(now)
@@ -46,7 +46,7 @@ func (b *Budget) check() {
 		conn.Abort()
 	}
 	if waits != nil {
-		b.log.Warn("requests wait for memory for their responses; this client needs the most", waits...)
+		b.log.Warn("requests wait for memory for their responses; this client holds the most", waits...)
 	}
 	if stalls != nil {
 		b.log.Warn("closed the connection of a client that did not read its responses while others waited", stalls...)
@@ -69,22 +69,29 @@ func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	return stalled
 }
 
-// largestUser returns the user, host and prefix whose requests hold and wait for the most
-// bytes. Some request must be waiting.
-func (b *Budget) largestUser() *usage {
+// Holder returns the address of the client that holds the most of the memory for which requests wait, and how many
+// bytes that are. The address is empty for a client inside this process.
+func (b *Budget) Holder() (addr string, bytes int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	u := b.largestHolder()
+	return u.Addr, u.bytes
+}
+
+// largestHolder returns the user, host and prefix that hold the most of the bytes for which requests wait.
+func (b *Budget) largestHolder() *usage {
 	all := map[[3]string]*usage{}
-	count := func(r *Reservation) {
+	for r := range b.held {
+		first := r.share.queue.first()
+		if first == nil || r.overtook == first && r.share.waitsForEarlier(first) {
+			continue // nobody would go on if r were released
+		}
 		req := r.account.request
 		host, _, _ := net.SplitHostPort(req.Addr) // empty for a Unix socket
 		add(all, [3]string{req.User, host, req.Prefix}, r)
 	}
-	for r := range b.held {
-		count(r)
-	}
-	for _, s := range b.shares() {
-		for w := range s.queue.all() {
-			count(w.wants)
-		}
+	if len(all) == 0 {
+		return &usage{}
 	}
 	return largest(all)
 }

@@ -7,10 +7,11 @@
 //
 //   - A request that waits holds no reservation that only it can release, so there is no
 //     deadlock. The transport releases the messages that it has queued.
-//   - Connections take turns, and the request whose turn it is can't be overtaken. So
-//     neither a large request nor a client with few requests starves.
+//   - Connections take turns. Requests that fit overtake the one whose turn it is, but take
+//     its room only while it waits for earlier ones anyway. So neither a large request nor a
+//     client with few requests starves.
 //   - Large responses, medium ones and watches have separate shares of the budget. The
-//     latter two may also use the share of large responses while no large one waits.
+//     latter two may also use the share of large responses on the same terms.
 //   - A response that is larger than its share is admitted when the share is unused.
 //   - While requests wait, a client that does not read its response loses its connection.
 package budget

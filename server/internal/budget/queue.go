@@ -12,6 +12,8 @@ type waiter struct {
 	admitted chan struct{} // closed when the request may go on
 	wants    *Reservation  // nil in the queue of Slots
 
+	overtaken int64 // bytes of its share that are held by reservations that were made during its turn
+
 	line  *line
 	place *list.Element // in line.waiters; nil after the waiter has left the queue
 }
@@ -32,6 +34,7 @@ type queue struct {
 	lines  list.List // the first has the turn
 	byConn map[Conn]*line
 	len    int
+	least  int64 // no waiter wants fewer bytes
 }
 
 func (q *queue) add(conn Conn, w *waiter) {
@@ -44,6 +47,9 @@ func (q *queue) add(conn Conn, w *waiter) {
 		l.place, q.byConn[conn] = q.lines.PushBack(l), l
 	}
 	w.line, w.place = l, l.waiters.PushBack(w)
+	if w.wants != nil && (q.len == 0 || w.wants.bytes < q.least) {
+		q.least = w.wants.bytes
+	}
 	q.len++
 }
 
@@ -58,6 +64,11 @@ func (q *queue) first() *waiter {
 // admit removes and wakes w, and gives the turn to the next connection.
 func (q *queue) admit(w *waiter) {
 	q.lines.MoveToBack(w.line.place)
+	q.wake(w)
+}
+
+// wake removes and wakes w.
+func (q *queue) wake(w *waiter) {
 	q.remove(w)
 	close(w.admitted)
 }

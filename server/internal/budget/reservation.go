@@ -17,19 +17,31 @@ const (
 
 // Reservation is a number of bytes of a budget.
 type Reservation struct {
-	account *Account
-	share   *share // nil while it is not held
-	bytes   int64
-	stop    func() bool // not nil while it is being sent; ends the wait for the connection to close
+	account  *Account
+	share    *share // nil while it is not held
+	bytes    int64
+	overtook *waiter     // the first waiter of share when the reservation was made, or nil
+	stop     func() bool // not nil while it is being sent; ends the wait for the connection to close
 }
 
 // Account returns the account that has made the reservation.
 func (r *Reservation) Account() *Account { return r.account }
 
 func (r *Reservation) hold(s *share) {
-	r.share = s
-	s.used += r.bytes
+	r.share, r.overtook = s, nil
+	if first := s.queue.first(); first != nil && first.wants != r {
+		r.overtook = first
+	}
+	r.count(r.bytes)
 	r.account.budget.held[r] = struct{}{}
+}
+
+// count adds n bytes, which may be negative, to the sums that include r.
+func (r *Reservation) count(n int64) {
+	r.share.used += n
+	if r.overtook != nil {
+		r.overtook.overtaken += n
+	}
 }
 
 // Release gives the bytes back. It does nothing if r is nil or was released before.
@@ -48,8 +60,8 @@ func (r *Reservation) release() {
 	if r.share == nil {
 		return
 	}
-	r.share.used -= r.bytes
-	r.share = nil
+	r.count(-r.bytes)
+	r.share, r.overtook = nil, nil
 	delete(r.account.budget.held, r)
 	if r.stop == nil {
 		return
@@ -79,16 +91,17 @@ func (r *Reservation) GrowTo(n int64) {
 }
 
 func (r *Reservation) resize(n int64) {
-	b, s := r.account.budget, r.share
-	if s == nil {
+	b := r.account.budget
+	if r.share == nil {
 		return
 	}
-	s.used -= r.bytes
-	if r.account.shareFor(n) == &b.large {
-		s = &b.large
+	moves := n > r.bytes && r.share != &b.large && r.account.shareFor(n) == &b.large
+	r.count(-r.bytes)
+	if r.bytes = n; moves {
+		r.hold(&b.large)
+	} else {
+		r.count(n)
 	}
-	r.share, r.bytes = s, n
-	s.used += n
 	b.admit()
 }
 
@@ -101,7 +114,7 @@ func (r *Reservation) TryGrow(n int64) bool {
 	if r.share == nil || !r.share.canSpare(n-r.bytes) {
 		return false
 	}
-	r.share.used += n - r.bytes
+	r.count(n - r.bytes)
 	r.bytes = n
 	return true
 }

@@ -1,12 +1,14 @@
 package etcdapi
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	grpcproto "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
@@ -70,8 +72,8 @@ func encodeLarge(m proto.Message, r *budget.Reservation) (*largeMessage, error) 
 	return l, nil
 }
 
-// buffers returns the message for one call of SendMsg, which frees the result.
-func (l *largeMessage) buffers() mem.BufferSlice {
+// buffers returns the message for one call of SendMsg, which frees the result. ctx is that of the call's handler.
+func (l *largeMessage) buffers(ctx context.Context) mem.BufferSlice {
 	l.chunks.Ref()
 	tracked := make([]trackedChunk, len(l.chunks))
 	out := make(mem.BufferSlice, len(l.chunks), len(l.chunks)+1) // a watch appends its ID
@@ -79,7 +81,31 @@ func (l *largeMessage) buffers() mem.BufferSlice {
 		tracked[i].Buffer, tracked[i].reservation = c, l.reservation
 		out[i] = &tracked[i]
 	}
+	out[0] = firstChunk{out[0], context.AfterFunc(streamContext(ctx), l.reservation.Release)}
 	return out
+}
+
+// streamContext returns a context that ends when the stream of a handler's context is reset or finished, whichever
+// contexts the interceptors have derived from it.
+func streamContext(ctx context.Context) context.Context {
+	if stream, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ Context() context.Context }); ok {
+		return stream.Context()
+	}
+	return ctx
+}
+
+// firstChunk releases the reservation of a message whose chunks gRPC may never free. gRPC drops a message without
+// freeing it if the stream was reset just before the message was queued. The stream's context has then ended before
+// SendMsg frees its own reference, and so before the first call of Free.
+type firstChunk struct {
+	mem.Buffer
+	stop func() bool // keeps the end of the stream from releasing the reservation
+}
+
+// Free implements mem.Buffer.
+func (c firstChunk) Free() {
+	c.stop()
+	c.Buffer.Free()
 }
 
 // free ends the calls of buffers.

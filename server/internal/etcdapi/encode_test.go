@@ -2,9 +2,11 @@ package etcdapi
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -61,7 +63,7 @@ func TestLargeMessagesAreEncodedLikeSmallOnes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			sent := l.buffers()
+			sent := l.buffers(t.Context())
 			l.free()
 			if !bytes.Equal(sent.Materialize(), want) {
 				t.Fatalf("the encoding of a %T differs", m)
@@ -73,5 +75,33 @@ func TestLargeMessagesAreEncodedLikeSmallOnes(t *testing.T) {
 				t.Fatalf("%d bytes stay reserved", b.Stats().Used)
 			}
 		}
+	}
+}
+
+// gRPC never frees a message that it queues just after the reset of its stream. It does free one that was queued
+// before the stream ended, and needs its memory until then.
+func TestResetStreamReleasesDroppedMessage(t *testing.T) {
+	for _, resetFirst := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := budget.New(1<<20, slog.New(slog.DiscardHandler))
+			m := &pb.SnapshotResponse{Blob: make([]byte, 3*chunkBytes)}
+			l, err := encodeLarge(m, b.Open(budget.Request{}).Charge(1))
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, endStream := context.WithCancel(t.Context())
+			sent := l.buffers(ctx)
+			l.free()
+			sent.Ref() // for the transport's queue
+			if resetFirst {
+				endStream()
+			}
+			sent.Free() // SendMsg returns
+			endStream()
+			synctest.Wait()
+			if used := b.Stats().Used; (used == 0) != resetFirst {
+				t.Errorf("reset before the message was queued: %t; %d bytes are reserved", resetFirst, used)
+			}
+		})
 	}
 }

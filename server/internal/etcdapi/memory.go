@@ -120,7 +120,7 @@ func (s *Server) prepareLarge(ctx context.Context, m proto.Message, r *budget.Re
 		return nil, s.toGRPC(err)
 	}
 	defer l.free()
-	return l.buffers(), nil
+	return l.buffers(ctx), nil
 }
 
 // sendCharged sends a message that is in memory already, and charges its size to the account

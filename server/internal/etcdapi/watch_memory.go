@@ -188,7 +188,7 @@ func (ws *watchStream) sendShared(resp *pb.WatchResponse, ids []int64, held *bud
 	defer l.free()
 	clear(resp.Events) // held now covers only the encoding
 	for _, id := range ids {
-		if err := ws.stream.SendMsg(append(l.buffers(), ws.watches[id].id)); err != nil {
+		if err := ws.stream.SendMsg(append(l.buffers(ws.stream.Context()), ws.watches[id].id)); err != nil {
 			return err
 		}
 	}

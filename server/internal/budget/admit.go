@@ -1,0 +1,90 @@
+package budget
+
+import "slices"
+
+// The waiter whose turn it is may need much more than is free, and may wait long for a slow client. Later
+// requests that fit overtake it meanwhile. It would starve if they could do so for ever. So they use its share only
+// while it would not fit even without them. After that it waits just for the overtakers that it has already.
+
+// place gives r, whose turn it is, room in its own share or in that of large responses. It reports whether there
+// was room.
+func (b *Budget) place(r *Reservation, own *share) bool {
+	switch {
+	case own.used == 0 || own.hasRoom(r.bytes):
+		r.hold(own)
+	case b.large.hasRoomOutOfTurn(r.bytes):
+		r.hold(&b.large)
+	default:
+		return false
+	}
+	return true
+}
+
+// hasRoomOutOfTurn reports whether s can give n bytes to a request that is not its first waiter.
+func (s *share) hasRoomOutOfTurn(n int64) bool {
+	if !s.hasRoom(n) {
+		return false
+	}
+	first := s.queue.first()
+	return first == nil || s.waitsForEarlier(first)
+}
+
+// waitsForEarlier reports whether the first waiter of s would not fit even without its overtakers.
+func (s *share) waitsForEarlier(first *waiter) bool {
+	earlier := s.used - first.overtaken
+	return earlier > 0 && earlier+first.wants.bytes > s.size
+}
+
+// overtake is like place for a reservation whose turn it is not.
+func (b *Budget) overtake(r *Reservation, own *share) bool {
+	s := b.roomOutOfTurn(r.bytes, own)
+	if s != nil {
+		r.hold(s)
+	}
+	return s != nil
+}
+
+// roomOutOfTurn returns a share that can give n bytes to a request whose turn it is not, or nil.
+func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
+	for _, s := range []*share{own, &b.large} {
+		if s.hasRoomOutOfTurn(n) {
+			return s
+		}
+	}
+	if own.hasRoom(n) { // the room is kept for the first waiter, but an idle share delays nobody
+		for _, s := range []*share{&b.medium, &b.watches} {
+			if s.canSpare(n) {
+				return s
+			}
+		}
+	}
+	return nil
+}
+
+// admit wakes the waiters for which there is room.
+func (b *Budget) admit() {
+	for _, s := range b.shares() {
+		for w := s.queue.first(); w != nil && b.place(w.wants, s); w = s.queue.first() {
+			s.queue.admit(w)
+		}
+	}
+	for _, s := range b.shares() {
+		// admit runs for each chunk that is sent, so it searches a queue only if that may succeed.
+		if s.queue.len > 1 && b.roomOutOfTurn(s.queue.least, s) != nil {
+			b.admitOutOfTurn(s)
+		}
+	}
+}
+
+// admitOutOfTurn wakes those waiters of s that can overtake the first one. Their connections keep their turns.
+func (b *Budget) admitOutOfTurn(s *share) {
+	waiters := slices.Collect(s.queue.all())
+	s.queue.least = waiters[0].wants.bytes
+	for _, w := range waiters[1:] {
+		if b.overtake(w.wants, s) {
+			s.queue.wake(w)
+		} else {
+			s.queue.least = min(s.queue.least, w.wants.bytes)
+		}
+	}
+}
