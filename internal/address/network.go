@@ -24,3 +24,26 @@ func NetworkOf(ctx context.Context) Network {
 	n, _ := ctx.Value(networkKey{}).(Network)
 	return n
 }
+
+// Host is the network of one machine, with the methods of muster.Network.
+type Host interface {
+	Listen(addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// WithHost returns a context that carries the network of h. It returns ctx if h is nil.
+func WithHost(ctx context.Context, h Host) context.Context {
+	if h == nil {
+		return ctx
+	}
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return h.Dial(ctx, addr) }
+	return WithNetwork(ctx, Network{Listen: h.Listen, Dial: dial})
+}
+
+// Dial is like [net.Dialer.DialContext], on the Network that ctx carries.
+func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if dial := NetworkOf(ctx).Dial; dial != nil {
+		return dial(ctx, network, addr)
+	}
+	return new(net.Dialer).DialContext(ctx, network, addr)
+}

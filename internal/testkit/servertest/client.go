@@ -23,7 +23,7 @@ const ClientHost = "client"
 
 // Context returns a context for a command that an operator runs on the host of the clients.
 func (c *Cluster) Context() context.Context {
-	return address.WithNetwork(c.t.Context(), address.Network{Listen: c.Net.Node(ClientHost).Listen, Dial: c.dial})
+	return address.WithHost(c.t.Context(), c.Net.Node(ClientHost))
 }
 
 func (c *Cluster) dial(ctx context.Context, _, addr string) (net.Conn, error) {

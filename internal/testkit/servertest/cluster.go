@@ -27,11 +27,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/network/transport"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server"
@@ -63,20 +63,14 @@ type Cluster struct {
 // fails if one of their goroutines remains.
 func Run(t *testing.T, test func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	watch := startWatchdog(t.Name())
-	defer watch.stop()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := &Cluster{Net: transport.NewMemory(), Shared: crashfs.New(), Log: t.Output(), t: t}
 		c.must(c.Shared.MkdirAll(SharedDir, 0o755))
-		ticking, stopTicking := context.WithCancel(context.Background())
-		go watch.tick(ticking)
 		t.Cleanup(func() {
 			for _, h := range c.Hosts() {
 				h.Kill()
 			}
 			c.processes.Wait()
-			time.Sleep(time.Minute) // goroutines of closed connections may still wait for timers
-			stopTicking()
 		})
 		test(t, c)
 	})

@@ -1,4 +1,4 @@
-package servertest
+package bubble
 
 import (
 	"context"

@@ -1,0 +1,42 @@
+// Package bubble runs a test in virtual time, in a bubble of testing/synctest.
+//
+// Package servertest builds on it, and adds hosts whose disks are in memory. [Loopback] is for tests of one
+// machine that need real files, and for the tests inside package server, which servertest imports.
+package bubble
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Run is like [synctest.Test] for code that has network connections. After the cleanups of the test, it gives
+// the remaining goroutines a minute to end. It ends the process with all stacks if virtual time stands still.
+func Run(t *testing.T, test func(t *testing.T)) {
+	t.Helper()
+	startSignalLoop()
+	watch := startWatchdog(t.Name())
+	defer watch.stop()
+	synctest.Test(t, func(t *testing.T) {
+		ticking, stopTicking := context.WithCancel(context.Background())
+		go watch.tick(ticking)
+		t.Cleanup(func() {
+			time.Sleep(time.Minute) // goroutines of closed connections may still wait for timers
+			stopTicking()
+		})
+		test(t)
+	})
+}
+
+// startSignalLoop starts the goroutines of package signal. They never end, so the first call of
+// signal.Notify must not be in a bubble.
+var startSignalLoop = sync.OnceFunc(func() {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, syscall.SIGTERM)
+	signal.Stop(c)
+})
