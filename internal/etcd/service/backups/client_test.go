@@ -11,19 +11,23 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
 func TestReadContinuesAfterTheUploaderHasStopped(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.set(c.settings())
-	uploader := c.index(c.awaitOK().Member)
-	c.stop(uploader)
-	remote := c.client().Target(patience)
-	r, err := remote.Open(t.Context(), "muster-backup.txt", 0)
-	c.check(err)
-	if b, err := io.ReadAll(r); err != nil || len(b) == 0 {
-		t.Errorf("read %q, %v", b, err)
-	}
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		c := newCluster(t, 3, nil)
+		c.set(c.settings())
+		uploader := c.index(c.awaitOK().Member)
+		c.stop(uploader)
+		remote := c.client().Target(patience)
+		r, err := remote.Open(t.Context(), "muster-backup.txt", 0)
+		c.check(err)
+		if b, err := io.ReadAll(r); err != nil || len(b) == 0 {
+			t.Errorf("read %q, %v", b, err)
+		}
+	})
 }
 
 func TestReadIsRepeatedUnlessItIsRefused(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -20,34 +22,40 @@ import (
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/target"
-	"github.com/musterhq/muster/internal/testkit/loopback"
-	"github.com/musterhq/muster/internal/testkit/testproc"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/server"
 )
 
-func TestMain(m *testing.M) { os.Exit(testproc.RunTests(m)) }
+func TestMain(m *testing.M) {
+	ramdisk.Use()
+	m.Run()
+}
 
 // patience is how long a test waits for something that must happen.
 const patience = 2 * time.Minute
 
-// cluster is a cluster of servers in this process, and a directory for its backups.
+// cluster is a cluster of servers in a [bubble.Loopback], and a real directory for its backups.
 type cluster struct {
-	t       *testing.T
+	t       testing.TB
 	configs []server.Config
 	servers []*server.Server // nil while stopped
 	dir     string
 }
 
 // newCluster starts n servers. change, which may be nil, is called with the configuration of each.
-func newCluster(t *testing.T, n int, change func(*cluster, *server.Config)) *cluster {
+func newCluster(t testing.TB, n int, change func(*cluster, *server.Config)) *cluster {
 	t.Helper()
-	t.Parallel()
 	c := &cluster{t: t, servers: make([]*server.Server, n), dir: filepath.Join(t.TempDir(), "backups")}
-	addrs := loopback.Addrs(t, 2*n)
+	addrs := make([]string, 2*n)
+	for i := range addrs {
+		addrs[i] = bubble.FreeAddr(t)
+	}
 	for i := range n {
 		name := fmt.Sprint("n", i+1)
 		cfg := server.Config{Listen: addrs[n+i], CacheBytes: 1 << 20, RequestTimeout: 20 * time.Second, Node: muster.Config{
-			Name: name, DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:n], Single: n == 1,
+			Name: name, DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:n], Single: n == 1, Network: bubble.Network(t),
 			Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", name),
 		}}
 		if n == 1 {
@@ -106,32 +114,23 @@ func (c *cluster) running() *server.Server {
 	return c.servers[slices.IndexFunc(c.servers, func(s *server.Server) bool { return s != nil })]
 }
 
-func (c *cluster) client() backups.Client {
-	return backups.Client{Admin: &admin.Client{Addr: c.running().ClientAddr()}}
+func (c *cluster) client() backups.Client { return c.clientOf(c.running()) }
+
+func (c *cluster) clientOf(s *server.Server) backups.Client {
+	web := &http.Client{Transport: &http.Transport{DialContext: bubble.Dialer(c.t), DisableKeepAlives: true}}
+	return backups.Client{Admin: &admin.Client{Addr: s.ClientAddr(), Do: web.Do}}
 }
 
 // etcd calls request with a client of etcd until it succeeds, because an election can interrupt any request.
 func (c *cluster) etcd(request func(context.Context, *clientv3.Client) error) {
 	c.t.Helper()
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{c.running().ClientAddr()}, Logger: zap.NewNop()})
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{c.running().ClientAddr()}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{bubble.DialOption(c.t)},
+	})
 	c.check(err)
 	defer client.Close()
 	ctx := c.context()
-	c.retry(func() error { return request(ctx, client) })
-}
-
-// retry calls f until it returns nil.
-func (c *cluster) retry(f func() error) {
-	c.t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			c.t.Fatalf("after %v: %v", patience, err)
-		}
-	}
+	eventually.NoError(c.t, "the request succeeds", func() error { return request(ctx, client) })
 }
 
 // put writes a key, and returns the revision.
@@ -167,7 +166,7 @@ func (c *cluster) settings() backups.Settings {
 // set sets backups, and waits until all is well.
 func (c *cluster) set(s backups.Settings) backups.Status {
 	c.t.Helper()
-	c.retry(func() error {
+	eventually.NoError(c.t, "backups are set", func() error {
 		_, err := c.client().Set(c.context(), s)
 		return err
 	})
@@ -178,9 +177,9 @@ func (c *cluster) set(s backups.Settings) backups.Status {
 func (c *cluster) await(what string, ok func(backups.Status) bool) (st backups.Status) {
 	c.t.Helper()
 	ctx := c.context()
-	c.retry(func() (err error) {
+	eventually.NoError(c.t, "the status shows "+what, func() (err error) {
 		if st, err = c.client().Status(ctx); err == nil && !ok(st) {
-			err = fmt.Errorf("want %s, but the status is %+v", what, st)
+			err = fmt.Errorf("the status is %+v", st)
 		}
 		return err
 	})
@@ -202,11 +201,11 @@ func (c *cluster) awaitShipped(revision int64) backups.Status {
 // awaitReason waits until a member has a reason with the code, and returns its text.
 func (c *cluster) awaitReason(code string) (text string) {
 	c.t.Helper()
-	c.retry(func() error {
+	eventually.NoError(c.t, "a member reports "+code, func() error {
 		reasons := c.running().Why()
 		i := slices.IndexFunc(reasons, func(r event.Reason) bool { return r.Code == code })
 		if i < 0 {
-			return fmt.Errorf("want the reason %s, got %+v", code, reasons)
+			return fmt.Errorf("the reasons are %+v", reasons)
 		}
 		text = reasons[i].Text
 		return nil
@@ -228,7 +227,7 @@ func (c *cluster) verify() backups.Job {
 func (c *cluster) job(request func(context.Context) (uint64, error), of func(backups.Status) backups.Job) backups.Job {
 	c.t.Helper()
 	var n uint64
-	c.retry(func() (err error) {
+	eventually.NoError(c.t, "the job is accepted", func() (err error) {
 		n, err = request(c.context())
 		return err
 	})
