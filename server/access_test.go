@@ -16,7 +16,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -35,6 +34,8 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -97,7 +98,7 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 	},
 	"catching up": func(c *virtualCluster) *Server {
 		s := c.start("n4", nil)
-		c.await("n4 is added", func() bool { return !s.Status().ClusterID.IsZero() })
+		eventually.True(c.t, "n4 is added", func() bool { return !s.Status().ClusterID.IsZero() })
 		c.t.Cleanup(func() {
 			if applied := s.Status().Applied; applied > 0 {
 				c.t.Errorf("n4 has got its snapshot too early, and has applied the index %d", applied)
@@ -107,7 +108,7 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 	},
 	"restarted while it catches up": func(c *virtualCluster) *Server {
 		s := c.start("n4", nil)
-		c.await("n4 is added", func() bool { return !s.Status().ClusterID.IsZero() })
+		eventually.True(c.t, "n4 is added", func() bool { return !s.Status().ClusterID.IsZero() })
 		c.stop("n1", "n2", "n3", "n4")
 		return c.start("n4", nil)
 	},
@@ -125,7 +126,7 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 			return err
 		}))
 		s := c.start("n3", nil)
-		c.await("n3 waits for a repair", func() bool {
+		eventually.True(c.t, "n3 waits for a repair", func() bool {
 			return slices.ContainsFunc(s.Why(), func(r event.Reason) bool { return strings.HasPrefix(r.Code, "damage_needs") })
 		})
 		return s
@@ -163,7 +164,8 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 func TestEveryRequestInEveryState(t *testing.T) {
 	for state, reach := range memberStates {
 		t.Run(state, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			t.Parallel()
+			bubble.Run(t, func(t *testing.T) {
 				c := newVirtualCluster(t)
 				c.enableAuth()
 				callers := c.callers()
@@ -194,10 +196,10 @@ func mayRefuseAnyone(request string) bool {
 
 // A member that was stopped while authentication was enabled must not serve the keys before it has caught up.
 func TestRestartedMemberAsksTheLeaderAboutUsers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)
 		c.stop("n3")
-		c.await("a leader is elected", func() bool { return c.servers["n1"].Ready(t.Context()) == nil })
+		eventually.True(c.t, "a leader is elected", func() bool { return c.servers["n1"].Ready(t.Context()) == nil })
 		c.enableAuth()
 		c.net.Partition([]string{"n1", "n2"}, []string{"n3", "client"})
 		s := c.start("n3", nil)
@@ -213,7 +215,7 @@ func TestRestartedMemberAsksTheLeaderAboutUsers(t *testing.T) {
 // A restarted member that can't catch up serves its own data only while the cluster's users are still the same.
 func TestMemberThatCannotCatchUp(t *testing.T) {
 	for usersChanged, want := range map[bool]outcome{false: served, true: unavailable} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Run(t, func(t *testing.T) {
 			c, anonymous := newVirtualCluster(t), caller{rank: visitor}
 			c.stop("n3")
 			time.Sleep(5 * time.Second)
@@ -227,7 +229,7 @@ func TestMemberThatCannotCatchUp(t *testing.T) {
 				c.enableAuth()
 			}
 			s := c.start("n3", nil)
-			c.await("n3 knows the leader", func() bool { return s.Status().Leader != 0 })
+			eventually.True(c.t, "n3 knows the leader", func() bool { return s.Status().Leader != 0 })
 			time.Sleep(2 * time.Second)
 			if got := c.call(anonymous, c.dial(anonymous, "n3"), "etcdserverpb.KV", "Range"); got.outcome != want {
 				t.Errorf("the users have changed: %v; the response is %d, %.100s", usersChanged, got.outcome, got.text)
@@ -238,7 +240,7 @@ func TestMemberThatCannotCatchUp(t *testing.T) {
 
 // A client may send the start of a request while it has a permission, and the rest when it has lost it.
 func TestPermissionIsCheckedWhenTheRequestIsComplete(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)
 		anonymous := caller{rank: visitor}
 		body, sendBody := io.Pipe()
@@ -268,7 +270,7 @@ func TestPermissionIsCheckedWhenTheRequestIsComplete(t *testing.T) {
 
 // Enabling authentication closes the plain addresses of all members, even of one that is down.
 func TestAuthenticationEndsWhatAnonymousCallersGotAtAnyMember(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)
 		token := muster.NewToken(0)
 		info, _ := muster.ParseToken(token)
@@ -279,7 +281,7 @@ func TestAuthenticationEndsWhatAnonymousCallersGotAtAnyMember(t *testing.T) {
 		c.stop("n3")
 		time.Sleep(5 * time.Second)
 		c.enableAuth()
-		c.await("the token is revoked", func() bool {
+		eventually.True(c.t, "the token is revoked", func() bool {
 			return slices.ContainsFunc(c.servers["n1"].authority.Trust().Tokens, func(t pki.TokenInfo) bool { return t.ID == info.ID && t.Revoked })
 		})
 	})
@@ -287,7 +289,7 @@ func TestAuthenticationEndsWhatAnonymousCallersGotAtAnyMember(t *testing.T) {
 
 // Before a cluster exists, its configured root password already protects the founding.
 func TestRootPasswordProtectsTheFounding(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
 		c := newVirtualCluster(t)
 		c.rootPassword = "configured"
 		c.start("n4", func(n *muster.Config) { n.Seeds, n.Cluster = []string{"n4:2380", "nobody:2380"}, "other" })

@@ -7,39 +7,39 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/internal/testkit/loopback"
-	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // Otherwise anybody could prepare a certificate for root before the users are enabled.
 func TestAuthenticationEndsTheCertificatesOfAnonymousCallers(t *testing.T) {
 	t.Parallel()
-	plain := "http://" + loopback.Addrs(t, 1)[0]
-	m := withToken(t, func(c *Config) { c.Listen += "," + plain })
-	key, _, _ := ed25519.GenerateKey(nil)
-	issue := func(c admin.Client, wantWarning bool) {
-		t.Helper()
-		issued, err := c.Issue(m.ctx, "root", key, time.Hour)
-		if err != nil || (issued.Warning != "") != wantWarning {
-			t.Fatalf("%+v, %v", issued, err)
+	bubble.Loopback(t, func(t testing.TB) {
+		plain := "http://" + bubble.FreeAddr(t)
+		m := withToken(t, func(c *Config) { c.Listen += "," + plain })
+		key, _, _ := ed25519.GenerateKey(nil)
+		issue := func(c admin.Client, wantWarning bool) {
+			t.Helper()
+			issued, err := c.Issue(m.ctx, "root", key, time.Hour)
+			if err != nil || (issued.Warning != "") != wantWarning {
+				t.Fatalf("%+v, %v", issued, err)
+			}
 		}
-	}
-	m.anonymous() // waits for the authority
-	do := m.httpClient(nil).Do
-	issue(admin.Client{Addr: plain, Do: do}, true)
-	// Neither a password that nobody checks nor a wrong proof counts as credentials.
-	issue(admin.Client{Addr: plain, User: "root", Password: "guess", Do: func(r *http.Request) (*http.Response, error) {
-		r.Header.Set(admin.ProofHeader, m.authority.Trust().Tokens[0].ID+".00")
-		return do(r)
-	}}, true)
-	m.enableAuth()
-	issue(admin.Client{Addr: plain, User: "root", Password: "secret", Do: do}, false)
-	for !m.authority.Certificates().Certificates[0].Revoked {
-		m.must(nil, wait.Sleep(m.ctx, anonymousInterval))
-	}
-	if list := m.authority.Certificates().Certificates; !list[1].Revoked || list[2].Revoked || list[2].Origin.By != "user root" {
-		t.Errorf("the list: %+v", list)
-	}
+		m.anonymous() // waits for the authority
+		do := m.httpClient(nil).Do
+		issue(admin.Client{Addr: plain, Do: do}, true)
+		// Neither a password that nobody checks nor a wrong proof counts as credentials.
+		issue(admin.Client{Addr: plain, User: "root", Password: "guess", Do: func(r *http.Request) (*http.Response, error) {
+			r.Header.Set(admin.ProofHeader, m.authority.Trust().Tokens[0].ID+".00")
+			return do(r)
+		}}, true)
+		m.enableAuth()
+		issue(admin.Client{Addr: plain, User: "root", Password: "secret", Do: do}, false)
+		eventually.True(t, "the first certificate is revoked", func() bool { return m.authority.Certificates().Certificates[0].Revoked })
+		if list := m.authority.Certificates().Certificates; !list[1].Revoked || list[2].Revoked || list[2].Origin.By != "user root" {
+			t.Errorf("the list: %+v", list)
+		}
+	})
 }
 
 func TestListenerAcceptsLocalAddresses(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 
 // openChunks sends a request over HTTP/1.1, and returns a function that reads the next chunk of the
 // response, or nil at its end. The test fails unless each chunk is one line of JSON.
-func openChunks(t *testing.T, addr string, secure *tls.Config, path, body string) (next func() []byte) {
+func openChunks(t testing.TB, addr string, secure *tls.Config, path, body string) (next func() []byte) {
 	t.Helper()
 	c, err := net.Dial("tcp", strings.TrimPrefix(addr, "https://"))
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 )
 
 // overHTTP2 is a client that keeps one connection and speaks HTTP/2 only.
-func overHTTP2(t *testing.T, cfg *tls.Config) *http.Client {
+func overHTTP2(t testing.TB, cfg *tls.Config) *http.Client {
 	t.Helper()
 	tr := &http.Transport{Protocols: &http.Protocols{}, TLSClientConfig: cfg}
 	if cfg == nil {
@@ -36,7 +36,7 @@ func overHTTP2(t *testing.T, cfg *tls.Config) *http.Client {
 }
 
 // call makes a unary gRPC call by package http, as a proxy does.
-func call(t *testing.T, c *http.Client, base, method string, req, resp proto.Message) error {
+func call(t testing.TB, c *http.Client, base, method string, req, resp proto.Message) error {
 	t.Helper()
 	b, err := proto.Marshal(req)
 	if err != nil {
@@ -155,7 +155,7 @@ func TestGRPCOfClientsThatOfferHTTP1(t *testing.T) {
 	}
 }
 
-func enableAuth(t *testing.T, c *clientv3.Client) {
+func enableAuth(t testing.TB, c *clientv3.Client) {
 	t.Helper()
 	if _, err := c.UserAdd(t.Context(), "root", "secret"); err != nil {
 		t.Fatal(err)

@@ -8,15 +8,16 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	locks "go.etcd.io/etcd/client/v3/concurrency"
-	"go.uber.org/zap"
 
 	"github.com/musterhq/muster"
-	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
-// trio is three servers on real sockets, which found a cluster.
+// trio is three servers that found a cluster.
 type trio struct {
 	t       testing.TB
 	servers []*Server
@@ -30,20 +31,20 @@ func startTrio(t testing.TB) *trio {
 // startTrioWith calls change with the number and the configuration of each server.
 func startTrioWith(t testing.TB, change func(int, *Config)) *trio {
 	t.Helper()
-	addrs := loopback.Addrs(t, 6)
+	peers := []string{bubble.FreeAddr(t), bubble.FreeAddr(t), bubble.FreeAddr(t)}
 	x := &trio{t: t, servers: make([]*Server, 3)}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := range x.servers {
 		cfg := Config{
-			Listen: addrs[3+i], CacheBytes: 1 << 20,
+			Listen: "127.0.0.1:0", CacheBytes: 1 << 20,
 			Node: muster.Config{
-				Name: fmt.Sprintf("n%d", i+1), DataDir: t.TempDir(), PeerListen: addrs[i], Seeds: addrs[:3],
+				Name: fmt.Sprintf("n%d", i+1), DataDir: t.TempDir(), PeerListen: peers[i], Seeds: peers,
 				HeartbeatInterval: 50 * time.Millisecond, ElectionTimeout: 500 * time.Millisecond,
 			},
 		}
 		change(i, &cfg)
-		s, err := Start(ctx, cfg)
+		s, err := startOn(t, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +65,8 @@ func startTrioWith(t testing.TB, change func(int, *Config)) *trio {
 
 // leader is the server that leads, and the others.
 func (x *trio) leader() (leader *Server, others []*Server) {
-	for {
+	x.t.Helper()
+	eventually.True(x.t, "a server leads", func() bool {
 		leader, others = nil, nil
 		for _, s := range x.servers {
 			select {
@@ -78,11 +80,9 @@ func (x *trio) leader() (leader *Server, others []*Server) {
 				others = append(others, s)
 			}
 		}
-		if leader != nil {
-			return leader, others
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+		return leader != nil
+	})
+	return leader, others
 }
 
 // client is one of etcd's, for some of the servers.
@@ -92,7 +92,7 @@ func (x *trio) client(of ...*Server) *clientv3.Client {
 	for _, s := range of {
 		endpoints = append(endpoints, s.ClientAddr())
 	}
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialTimeout: 10 * time.Second})
+	c, err := newEtcdClient(x.t, clientv3.Config{Endpoints: endpoints, DialTimeout: 10 * time.Second})
 	if err != nil {
 		x.t.Fatal(err)
 	}
@@ -104,62 +104,64 @@ func (x *trio) client(of ...*Server) *clientv3.Client {
 // outlives the leader; one that nobody keeps alive ends, its keys with it.
 func TestLeasesOutliveLeaders(t *testing.T) {
 	t.Parallel()
-	x := startTrio(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	leader, others := x.leader()
-	c := x.client(others...)
-	const ttl = 6 // seconds: more than a busy machine takes from one step to the next
-	kept, err := c.Grant(ctx, ttl)
-	if err != nil {
-		t.Fatal(err)
-	}
-	left, err := c.Grant(ctx, ttl)
-	if err != nil {
-		t.Fatal(err)
-	}
-	last := int64(0)
-	for key, id := range map[string]clientv3.LeaseID{"kept": kept.ID, "left/1": left.ID, "left/2": left.ID} {
-		resp, err := c.Put(ctx, key, "", clientv3.WithLease(id))
+	bubble.Loopback(t, func(t testing.TB) {
+		x := startTrio(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		leader, others := x.leader()
+		c := x.client(others...)
+		const ttl = 6 // seconds
+		kept, err := c.Grant(ctx, ttl)
 		if err != nil {
 			t.Fatal(err)
 		}
-		last = max(last, resp.Header.Revision)
-	}
-	gone := c.Watch(ctx, "left/", clientv3.WithPrefix(), clientv3.WithRev(last+1))
-	alive, err := c.KeepAlive(ctx, kept.ID)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := leader.Close(); err != nil {
-		t.Fatal(err)
-	}
-	var resp clientv3.WatchResponse
-	for ended := false; !ended; {
-		select {
-		case _, ok := <-alive:
-			if !ok {
+		left, err := c.Grant(ctx, ttl)
+		if err != nil {
+			t.Fatal(err)
+		}
+		last := int64(0)
+		for key, id := range map[string]clientv3.LeaseID{"kept": kept.ID, "left/1": left.ID, "left/2": left.ID} {
+			resp, err := c.Put(ctx, key, "", clientv3.WithLease(id))
+			if err != nil {
+				t.Fatal(err)
+			}
+			last = max(last, resp.Header.Revision)
+		}
+		gone, err := pb.NewWatchClient(c.ActiveConnection()).Watch(ctx) // c.Watch would stop virtual time
+		succeeds(t)(gone, err)
+		create := &pb.WatchCreateRequest{Key: []byte("left/"), RangeEnd: []byte("left0"), StartRevision: last + 1}
+		succeeds(t)(nil, gone.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
+		succeeds(t)(gone.Recv())
+		alive, err := c.KeepAlive(ctx, kept.ID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := leader.Close(); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := gone.Recv()
+		if err != nil {
+			t.Fatalf("the watch has ended: %v", err)
+		}
+		for range len(alive) + 1 { // the responses so far, and a new one
+			if _, ok := <-alive; !ok {
 				t.Fatal("the lease could not be kept alive")
 			}
-		case resp, ended = <-gone:
-			if !ended {
-				t.Fatal("the watch ended")
-			}
 		}
-	}
-	if resp, err := c.Get(ctx, "kept"); err != nil || len(resp.Kvs) != 1 {
-		t.Errorf("the key on the lease that was kept alive: %v, %v", resp, err)
-	}
-	if len(resp.Events) != 2 || resp.Events[0].Kv.ModRevision != resp.Events[1].Kv.ModRevision || string(resp.Events[0].Kv.Key) != "left/1" {
-		t.Errorf("the keys on the other went by %v", resp.Events)
-	}
-	if ttl, err := c.TimeToLive(ctx, left.ID); err != nil || ttl.TTL != -1 {
-		t.Errorf("the other lease has %v, %v", ttl, err)
-	}
+		if resp, err := c.Get(ctx, "kept"); err != nil || len(resp.Kvs) != 1 {
+			t.Errorf("the key on the lease that was kept alive: %v, %v", resp, err)
+		}
+		if len(resp.Events) != 2 || resp.Events[0].Kv.ModRevision != resp.Events[1].Kv.ModRevision || string(resp.Events[0].Kv.Key) != "left/1" {
+			t.Errorf("the keys on the other went by %v", resp.Events)
+		}
+		if ttl, err := c.TimeToLive(ctx, left.ID); err != nil || ttl.TTL != -1 {
+			t.Errorf("the other lease has %v, %v", ttl, err)
+		}
+	})
 }
 
 // TestConcurrency: etcd's recipes for mutual exclusion and elections work, with
-// the sessions of those who die.
+// the sessions of those who die. They watch with etcd's client, so the test runs in real time.
 func TestConcurrency(t *testing.T) {
 	t.Parallel()
 	x := startTrio(t)

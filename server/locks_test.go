@@ -12,10 +12,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
-	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -50,7 +51,7 @@ func TestLock(t *testing.T) {
 			}
 			got <- i
 		}()
-		until(t, func() bool { // it waits, behind those before it
+		eventually.True(t, "the client waits behind the earlier ones", func() bool {
 			r, err := c.Get(ctx, "l/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 			return err == nil && r.Count == int64(i)+1
 		})
@@ -95,7 +96,7 @@ func TestLockEndsWithTheServer(t *testing.T) {
 		_, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("l")})
 		ended <- err
 	}()
-	until(t, func() bool {
+	eventually.True(t, "the second client waits", func() bool {
 		r, err := c.Get(ctx, "l/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		return err == nil && r.Count == 2
 	})
@@ -170,70 +171,62 @@ func TestElection(t *testing.T) {
 // A lock is a write under its name: who may not write there has none, whether
 // the caller is known by a token or by a certificate.
 func TestLockAsSomebody(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	pair := ca.Issue("own", -time.Hour, time.Hour)
-	s, _ := single(t, func(c *Config) {
-		c.TLS = TLS{CertFile: pair.Cert, KeyFile: pair.Key, CAFile: ca.File, ClientAuth: true}
-	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	byCert := func(name string) *clientv3.Client {
-		pair := ca.Issue(name, -time.Hour, time.Hour)
-		return dial(t, s.ClientAddr(), func(c *clientv3.Config) { c.TLS = clientConfig(t, ca.File, &pair) })
-	}
-	root := byCert("root")
-	var errs []error
-	do := func(_ any, err error) { errs = append(errs, err) }
-	do(root.UserAdd(ctx, "root", "r"))
-	do(root.UserGrantRole(ctx, "root", "root"))
-	do(root.UserAdd(ctx, "ann", "a"))
-	do(root.RoleAdd(ctx, "app"))
-	do(root.RoleGrantPermission(ctx, "app", "mine", clientv3.GetPrefixRangeEnd("mine"), clientv3.PermissionType(clientv3.PermReadWrite)))
-	do(root.UserGrantRole(ctx, "ann", "app"))
-	do(root.AuthEnable(ctx))
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-	byToken := dial(t, s.ClientAddr(), func(c *clientv3.Config) {
-		pair := ca.Issue("nobody", -time.Hour, time.Hour)
-		c.TLS, c.Username, c.Password = clientConfig(t, ca.File, &pair), "ann", "a"
-	})
-	for how, c := range map[string]*clientv3.Client{"a certificate": byCert("ann"), "a token": byToken} {
-		locks := v3lockpb.NewLockClient(c.ActiveConnection())
-		name := []byte("mine/" + how)
-		if _, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: name}); err != nil {
-			t.Errorf("by %s: %v", how, err)
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		pair := ca.Issue("own", -time.Hour, time.Hour)
+		s, _ := single(t, func(c *Config) {
+			c.TLS = TLS{CertFile: pair.Cert, KeyFile: pair.Key, CAFile: ca.File, ClientAuth: true}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		byCert := func(name string) *clientv3.Client {
+			pair := ca.Issue(name, -time.Hour, time.Hour)
+			return dial(t, s.ClientAddr(), func(c *clientv3.Config) { c.TLS = clientConfig(t, ca.File, &pair) })
 		}
-		if _, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("theirs")}); status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCPermissionDenied).Message() {
-			t.Errorf("by %s a lock without permission: %v", how, err)
+		root := byCert("root")
+		var errs []error
+		do := func(_ any, err error) { errs = append(errs, err) }
+		do(root.UserAdd(ctx, "root", "r"))
+		do(root.UserGrantRole(ctx, "root", "root"))
+		do(root.UserAdd(ctx, "ann", "a"))
+		do(root.RoleAdd(ctx, "app"))
+		do(root.RoleGrantPermission(ctx, "app", "mine", clientv3.GetPrefixRangeEnd("mine"), clientv3.PermissionType(clientv3.PermReadWrite)))
+		do(root.UserGrantRole(ctx, "ann", "app"))
+		do(root.AuthEnable(ctx))
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
 		}
-	}
-	if _, err := v3lockpb.NewLockClient(byCert("eve").ActiveConnection()).Lock(ctx, &v3lockpb.LockRequest{Name: []byte("mine/eve")}); err == nil {
-		t.Error("who is no user has a lock")
-	}
+		byToken := dial(t, s.ClientAddr(), func(c *clientv3.Config) {
+			pair := ca.Issue("nobody", -time.Hour, time.Hour)
+			c.TLS, c.Username, c.Password = clientConfig(t, ca.File, &pair), "ann", "a"
+		})
+		for how, c := range map[string]*clientv3.Client{"a certificate": byCert("ann"), "a token": byToken} {
+			locks := v3lockpb.NewLockClient(c.ActiveConnection())
+			name := []byte("mine/" + how)
+			if _, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: name}); err != nil {
+				t.Errorf("by %s: %v", how, err)
+			}
+			if _, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: []byte("theirs")}); status.Convert(err).Message() != status.Convert(rpctypes.ErrGRPCPermissionDenied).Message() {
+				t.Errorf("by %s a lock without permission: %v", how, err)
+			}
+		}
+		if _, err := v3lockpb.NewLockClient(byCert("eve").ActiveConnection()).Lock(ctx, &v3lockpb.LockRequest{Name: []byte("mine/eve")}); err == nil {
+			t.Error("who is no user has a lock")
+		}
+	})
 }
 
 // dial is a client of etcd's for that address.
-func dial(t *testing.T, addr string, change func(*clientv3.Config)) *clientv3.Client {
+func dial(t testing.TB, addr string, change func(*clientv3.Config)) *clientv3.Client {
 	t.Helper()
-	cfg := clientv3.Config{Endpoints: []string{addr}, Logger: zap.NewNop(), DialTimeout: patience}
+	cfg := clientv3.Config{Endpoints: []string{addr}, DialTimeout: patience}
 	if change != nil {
 		change(&cfg)
 	}
-	c, err := clientv3.New(cfg)
+	c, err := newEtcdClient(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
 	return c
-}
-
-// until waits for something to be so.
-func until(t *testing.T, so func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !so(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it never came to be")
-		}
-	}
 }

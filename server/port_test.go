@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // posting begins a request to a path; its body is what is written to the connection.
@@ -62,7 +64,7 @@ func TestStopWaitsForNobodyIdle(t *testing.T) {
 	unread.hear()
 	asJSON := posting(t, s.ClientAddr(), "/v3/watch", len(watch))
 	fmt.Fprint(asJSON, watch)
-	within(t, "they don't all watch", func() bool { return s.store.WatchStats().Watches == 4 })
+	eventually.True(t, "all clients watch", func() bool { return s.store.WatchStats().Watches == 4 })
 	trickling := posting(t, s.ClientAddr(), "/v3/kv/range", 100)
 	fmt.Fprint(trickling, "{")
 	begun, err := net.Dial("tcp", s.ClientAddr())
@@ -78,7 +80,7 @@ func TestStopWaitsForNobodyIdle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	within(t, "they are not stuck", func() bool { return s.store.WatchStats().Behind == 3 })
+	eventually.True(t, "three watches are stuck", func() bool { return s.store.WatchStats().Behind == 3 })
 
 	const given = 30 * time.Second
 	ctx, cancel := context.WithTimeout(t.Context(), given)

@@ -6,7 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // Profiles are there when they were asked for, and never for pages of web sites.
@@ -38,7 +39,7 @@ func TestProfiles(t *testing.T) {
 			t.Errorf("%s: a page of another web site may read it", path)
 		}
 	}
-	log.until(t, "profiles of this process")
+	log.want(t, "profiles of this process")
 
 	// One that would take its time holds up nobody who stops the server.
 	answered := make(chan error, 1)
@@ -46,15 +47,10 @@ func TestProfiles(t *testing.T) {
 		_, _, err := getOver(t, "http://"+s.ClientAddr()+"/debug/pprof/trace?seconds=3600", nil, false)
 		answered <- err
 	}()
-	tracing := func() bool {
+	eventually.True(t, "a trace is taken", func() bool {
 		_, stacks, err := getOver(t, "http://"+s.ClientAddr()+"/debug/pprof/goroutine?debug=2", nil, false)
 		return err == nil && strings.Contains(stacks, "net/http/pprof.Trace(")
-	}
-	for began := time.Now(); !tracing(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatal("no trace is taken")
-		}
-	}
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	if err := s.Stop(ctx); err != nil {

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
 // credentialsToEnd return credentials of root, and a function that ends them through n1.
@@ -43,7 +43,8 @@ func TestMemberThatCatchesUpRefusesEndedCredentials(t *testing.T) {
 	for kind, create := range credentialsToEnd {
 		for _, state := range []string{"restarted", "cut off"} {
 			t.Run(kind+" "+state, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { askWithEndedCredentials(t, create, state == "restarted") })
+				t.Parallel()
+				bubble.Run(t, func(t *testing.T) { askWithEndedCredentials(t, create, state == "restarted") })
 			})
 		}
 	}

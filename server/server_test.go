@@ -17,12 +17,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/goleak"
-	"go.uber.org/zap"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/kv"
@@ -212,23 +212,19 @@ func (n *fakeNode) end(err error) {
 	})
 }
 
-// rig is a server over a fake node on a real port.
+// rig is a server over a fake node.
 type rig struct {
 	*Server
 	node *fakeNode
 	addr string
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t testing.TB) *rig {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return newRigAt(t, l, func(*Config) {})
+	return newRigAt(t, bubble.Listen(t), func(*Config) {})
 }
 
-func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
+func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 	t.Helper()
 	fs := vfs.NewMem()
 	if err := fs.MkdirAll("data", 0o755); err != nil {
@@ -265,7 +261,7 @@ func newRigAt(t *testing.T, l net.Listener, change func(*Config)) *rig {
 }
 
 // http asks the server; the transport keeps nothing open.
-func (r *rig) do(t *testing.T, method, path string) (int, string) {
+func (r *rig) do(t testing.TB, method, path string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest(method, "http://"+r.addr+path, nil)
 	if err != nil {
@@ -274,9 +270,9 @@ func (r *rig) do(t *testing.T, method, path string) (int, string) {
 	return r.send(t, req)
 }
 
-func (r *rig) send(t *testing.T, req *http.Request) (int, string) {
+func (r *rig) send(t testing.TB, req *http.Request) (int, string) {
 	t.Helper()
-	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	c := newHTTPClient(t, nil)
 	resp, err := c.Do(req)
 	if err != nil {
 		t.Fatalf("%s %s: %v", req.Method, req.URL, err)
@@ -290,27 +286,25 @@ func (r *rig) send(t *testing.T, req *http.Request) (int, string) {
 }
 
 func TestOnePortServesEtcdsClientAndHTTP(t *testing.T) {
-	r := newRig(t)
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{r.addr}, Logger: zap.NewNop(), DialTimeout: patience})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if _, err := c.Put(ctx, "k", "v"); err != nil {
-		t.Fatal(err)
-	}
-	if got, err := c.Get(ctx, "k"); err != nil || len(got.Kvs) != 1 {
-		t.Errorf("get: %v, %v", got, err)
-	}
-	// Patroni and others convert each part of the version to an integer.
-	if got, err := c.Status(ctx, c.Endpoints()[0]); err != nil || got.Version != "3.7.3" {
-		t.Errorf("Status: %+v, %v", got, err)
-	}
-	if code, body := r.do(t, "GET", "/version"); code != 200 || !strings.Contains(body, `"etcdserver":"3.7.3",`) || !strings.Contains(body, `"etcdcluster":"3.7.0"`) || !strings.Contains(body, `"muster":"`) {
-		t.Errorf("version: %d %s", code, body)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		c := dial(t, r.addr, nil)
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+		if _, err := c.Put(ctx, "k", "v"); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := c.Get(ctx, "k"); err != nil || len(got.Kvs) != 1 {
+			t.Errorf("get: %v, %v", got, err)
+		}
+		// Patroni and others convert each part of the version to an integer.
+		if got, err := c.Status(ctx, c.Endpoints()[0]); err != nil || got.Version != "3.7.3" {
+			t.Errorf("Status: %+v, %v", got, err)
+		}
+		if code, body := r.do(t, "GET", "/version"); code != 200 || !strings.Contains(body, `"etcdserver":"3.7.3",`) || !strings.Contains(body, `"etcdcluster":"3.7.0"`) || !strings.Contains(body, `"muster":"`) {
+			t.Errorf("version: %d %s", code, body)
+		}
+	})
 }
 
 func TestHealth(t *testing.T) {
@@ -360,51 +354,57 @@ func TestHealth(t *testing.T) {
 		{"disk stalled, which a restart doesn't mend", "/health?serializable=true", stalled, 200, `{"health":"true"`},
 	} {
 		t.Run(tt.path+" "+tt.name, func(t *testing.T) {
-			r := newRig(t)
-			tt.node(r.node)
-			if code, body := r.do(t, "GET", tt.path); code != tt.code || !strings.Contains(body, tt.body) {
-				t.Errorf("%d %q, want %d %q", code, body, tt.code, tt.body)
-			}
+			bubble.Loopback(t, func(t testing.TB) {
+				r := newRig(t)
+				tt.node(r.node)
+				if code, body := r.do(t, "GET", tt.path); code != tt.code || !strings.Contains(body, tt.body) {
+					t.Errorf("%d %q, want %d %q", code, body, tt.code, tt.body)
+				}
+			})
 		})
 	}
 }
 
 func TestMetrics(t *testing.T) {
-	r := newRig(t)
-	r.node.why = []event.Reason{{Code: "learner_behind"}, {Code: "learner_behind"}}
-	r.cfg.Node.OnEvent(event.LeaderChanged{Term: 2})
-	r.cfg.Node.OnEvent(event.LeaderChanged{Term: 3, Leader: 1})
-	_, body := r.do(t, "GET", "/metrics")
-	for _, line := range []string{
-		"etcd_server_has_leader 1", "etcd_server_is_leader 1", "etcd_server_leader_changes_seen_total 1",
-		"etcd_server_proposals_committed_total 12", "etcd_server_proposals_applied_total 11", "etcd_server_proposals_pending 1",
-		"muster_term 3", "muster_log_bytes 4096", "muster_voters 1", "muster_members 2", "muster_peers_connected 0", "muster_disk_stalled_seconds 0", `muster_peer_disk_stalled_seconds{id="0000000000000002",name="b"} 0`,
-		`muster_peer_match_index{id="0000000000000002",name="b"} 7`, `muster_why{code="learner_behind"} 2`, "go_goroutines", "process_open_fds",
-	} {
-		if !strings.Contains(body, "\n"+line) {
-			t.Errorf("no line %q", line)
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		r.node.why = []event.Reason{{Code: "learner_behind"}, {Code: "learner_behind"}}
+		r.cfg.Node.OnEvent(event.LeaderChanged{Term: 2})
+		r.cfg.Node.OnEvent(event.LeaderChanged{Term: 3, Leader: 1})
+		_, body := r.do(t, "GET", "/metrics")
+		for _, line := range []string{
+			"etcd_server_has_leader 1", "etcd_server_is_leader 1", "etcd_server_leader_changes_seen_total 1",
+			"etcd_server_proposals_committed_total 12", "etcd_server_proposals_applied_total 11", "etcd_server_proposals_pending 1",
+			"muster_term 3", "muster_log_bytes 4096", "muster_voters 1", "muster_members 2", "muster_peers_connected 0", "muster_disk_stalled_seconds 0", `muster_peer_disk_stalled_seconds{id="0000000000000002",name="b"} 0`,
+			`muster_peer_match_index{id="0000000000000002",name="b"} 7`, `muster_why{code="learner_behind"} 2`, "go_goroutines", "process_open_fds",
+		} {
+			if !strings.Contains(body, "\n"+line) {
+				t.Errorf("no line %q", line)
+			}
 		}
-	}
+	})
 }
 
 func TestWhyAndStatusBeforeMembership(t *testing.T) {
-	r := newRig(t)
-	r.node.set(func(st *cluster.Status) {
-		*st = cluster.Status{Self: cluster.Member{ID: 1, Name: "a"}, Cluster: "test", Stage: "blank", State: "forming"}
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		r.node.set(func(st *cluster.Status) {
+			*st = cluster.Status{Self: cluster.Member{ID: 1, Name: "a"}, Cluster: "test", Stage: "blank", State: "forming"}
+		})
+		r.node.why = []event.Reason{{Code: "seed_unreachable", Text: "waiting for seed c", WayOut: "start c"}}
+		var why admin.WhyAnswer
+		if code, body := r.do(t, "GET", "/v1/why"); code != 200 || json.Unmarshal([]byte(body), &why) != nil || !slices.Equal(why.Reasons, r.node.why) || why.Stage != "blank" {
+			t.Errorf("why: %d %s", code, body)
+		}
+		var st cluster.Status
+		if code, body := r.do(t, "GET", "/v1/status"); code != 200 || json.Unmarshal([]byte(body), &st) != nil || st.State != "forming" {
+			t.Errorf("status: %d %s", code, body)
+		}
+		var all admin.ClusterStatus
+		if code, body := r.do(t, "GET", "/v1/status?cluster=1"); code != 200 || json.Unmarshal([]byte(body), &all) != nil || len(all.Members) != 0 || all.Stage != "blank" {
+			t.Errorf("cluster status: %d %s", code, body)
+		}
 	})
-	r.node.why = []event.Reason{{Code: "seed_unreachable", Text: "waiting for seed c", WayOut: "start c"}}
-	var why admin.WhyAnswer
-	if code, body := r.do(t, "GET", "/v1/why"); code != 200 || json.Unmarshal([]byte(body), &why) != nil || !slices.Equal(why.Reasons, r.node.why) || why.Stage != "blank" {
-		t.Errorf("why: %d %s", code, body)
-	}
-	var st cluster.Status
-	if code, body := r.do(t, "GET", "/v1/status"); code != 200 || json.Unmarshal([]byte(body), &st) != nil || st.State != "forming" {
-		t.Errorf("status: %d %s", code, body)
-	}
-	var all admin.ClusterStatus
-	if code, body := r.do(t, "GET", "/v1/status?cluster=1"); code != 200 || json.Unmarshal([]byte(body), &all) != nil || len(all.Members) != 0 || all.Stage != "blank" {
-		t.Errorf("cluster status: %d %s", code, body)
-	}
 }
 
 // The fake node refuses requests between members, as earlier releases do.
@@ -448,94 +448,96 @@ func TestClusterStatusFallsBackToClientPorts(t *testing.T) {
 }
 
 func TestAdmin(t *testing.T) {
-	for _, tt := range []struct {
-		path string
-		err  error
-		code int
-		call string
-		body string
-	}{
-		{"/v1/members/b/remove", nil, 200, "remove 2", "b (0000000000000002) was removed"},
-		{"/v1/members/0000000000000002/remove", nil, 200, "remove 2", `"id":"0000000000000002"`},
-		{"/v1/members/2/remove", nil, 200, "remove 2", "was removed"},
-		{"/v1/members/b/promote", nil, 200, "promote 2", "b (0000000000000002) may vote"},
-		{"/v1/members/b/promote", &muster.RefusedError{Code: "catching_up", Reason: "b is catching up"}, 409, "promote 2", "promote b: refused: b is catching up"},
-		{"/v1/members/nobody/remove", nil, 404, "", `"code":"no_such_member"`},
-		{"/v1/members/b/remove", fmt.Errorf("%w: no quorum would be left", muster.ErrRefused), 409, "remove 2", `"outcome":"did_not_happen"`},
-		{"/v1/members/b/remove", muster.ErrUnknownOutcome, 504, "remove 2", `"outcome":"unknown"`},
-		{"/v1/members/b/remove", context.DeadlineExceeded, 504, "remove 2", `"outcome":"unknown"`},
-		{"/v1/members/b/remove", errors.New("surprise"), 500, "remove 2", `"outcome":"unknown"`},
-		{"/v1/members/b/remove?below_floor=1", nil, 200, "remove 2 below the floor", "b (0000000000000002) was removed"},
-		{"/v1/leave?below_floor=1", nil, 200, "leave below the floor", "has left"},
-		{"/v1/transfer?to=b", nil, 200, "transfer 2", `"leader":"0000000000000001"`},
-		{"/v1/transfer", nil, 200, "transfer 0", "a leads in term 3"},
-		{"/v1/transfer", muster.ErrNotLeader, 503, "transfer 0", `"code":"no_leader"`},
-		{"/v1/leave", muster.ErrRefused, 409, "leave", `"code":"refused"`},
-		{"/v1/abandon-genesis?gone=b,c", muster.ErrRefused, 409, "abandon [b c]", `"code":"refused"`},
-	} {
-		r := newRig(t)
-		r.node.opErr = tt.err
-		code, body := r.do(t, "POST", tt.path)
-		if got := strings.Join(r.node.calls, ";"); code != tt.code || got != tt.call || !strings.Contains(body, tt.body) {
-			t.Errorf("%s with %v: %d %s after %q, want %d %s after %q", tt.path, tt.err, code, body, got, tt.code, tt.body, tt.call)
+	bubble.Loopback(t, func(t testing.TB) {
+		for _, tt := range []struct {
+			path string
+			err  error
+			code int
+			call string
+			body string
+		}{
+			{"/v1/members/b/remove", nil, 200, "remove 2", "b (0000000000000002) was removed"},
+			{"/v1/members/0000000000000002/remove", nil, 200, "remove 2", `"id":"0000000000000002"`},
+			{"/v1/members/2/remove", nil, 200, "remove 2", "was removed"},
+			{"/v1/members/b/promote", nil, 200, "promote 2", "b (0000000000000002) may vote"},
+			{"/v1/members/b/promote", &muster.RefusedError{Code: "catching_up", Reason: "b is catching up"}, 409, "promote 2", "promote b: refused: b is catching up"},
+			{"/v1/members/nobody/remove", nil, 404, "", `"code":"no_such_member"`},
+			{"/v1/members/b/remove", fmt.Errorf("%w: no quorum would be left", muster.ErrRefused), 409, "remove 2", `"outcome":"did_not_happen"`},
+			{"/v1/members/b/remove", muster.ErrUnknownOutcome, 504, "remove 2", `"outcome":"unknown"`},
+			{"/v1/members/b/remove", context.DeadlineExceeded, 504, "remove 2", `"outcome":"unknown"`},
+			{"/v1/members/b/remove", errors.New("surprise"), 500, "remove 2", `"outcome":"unknown"`},
+			{"/v1/members/b/remove?below_floor=1", nil, 200, "remove 2 below the floor", "b (0000000000000002) was removed"},
+			{"/v1/leave?below_floor=1", nil, 200, "leave below the floor", "has left"},
+			{"/v1/transfer?to=b", nil, 200, "transfer 2", `"leader":"0000000000000001"`},
+			{"/v1/transfer", nil, 200, "transfer 0", "a leads in term 3"},
+			{"/v1/transfer", muster.ErrNotLeader, 503, "transfer 0", `"code":"no_leader"`},
+			{"/v1/leave", muster.ErrRefused, 409, "leave", `"code":"refused"`},
+			{"/v1/abandon-genesis?gone=b,c", muster.ErrRefused, 409, "abandon [b c]", `"code":"refused"`},
+		} {
+			r := newRig(t)
+			r.node.opErr = tt.err
+			code, body := r.do(t, "POST", tt.path)
+			if got := strings.Join(r.node.calls, ";"); code != tt.code || got != tt.call || !strings.Contains(body, tt.body) {
+				t.Errorf("%s with %v: %d %s after %q, want %d %s after %q", tt.path, tt.err, code, body, got, tt.code, tt.body, tt.call)
+			}
+			if code, _ := r.do(t, "GET", tt.path); code != 405 {
+				t.Errorf("GET %s: %d, want 405", tt.path, code)
+			}
 		}
-		if code, _ := r.do(t, "GET", tt.path); code != 405 {
-			t.Errorf("GET %s: %d, want 405", tt.path, code)
-		}
-	}
+	})
 }
 
 // The node stops by itself as soon as it has left, and the answer must get out.
 func TestLeaveIsAnsweredAndThenTheServerEnds(t *testing.T) {
-	r := newRig(t)
-	draining := make(chan struct{})
-	r.http.RegisterOnShutdown(func() { close(draining) })
-	r.node.left = func(ctx context.Context) {
-		select {
-		case <-draining:
-		case <-ctx.Done(): // the server has closed the connection
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		draining := make(chan struct{})
+		r.http.RegisterOnShutdown(func() { close(draining) })
+		r.node.left = func(ctx context.Context) {
+			select {
+			case <-draining:
+			case <-ctx.Done(): // the server has closed the connection
+			}
 		}
-	}
-	if code, body := r.do(t, "POST", "/v1/leave"); code != 200 || !strings.Contains(body, "has left the cluster") {
-		t.Errorf("%d %s", code, body)
-	}
-	select {
-	case <-r.Done():
-	case <-time.After(patience):
-		t.Fatal("the server goes on after its node has left")
-	}
-	if !errors.Is(r.Err(), muster.ErrRemoved) {
-		t.Errorf("%v, want %v", r.Err(), muster.ErrRemoved)
-	}
-	if _, err := net.Dial("tcp", r.addr); err == nil {
-		t.Error("the port is still open")
-	}
+		if code, body := r.do(t, "POST", "/v1/leave"); code != 200 || !strings.Contains(body, "has left the cluster") {
+			t.Errorf("%d %s", code, body)
+		}
+		select {
+		case <-r.Done():
+		case <-time.After(patience):
+			t.Fatal("the server goes on after its node has left")
+		}
+		if !errors.Is(r.Err(), muster.ErrRemoved) {
+			t.Errorf("%v, want %v", r.Err(), muster.ErrRemoved)
+		}
+		if _, err := bubble.Dial(t, r.addr); err == nil {
+			t.Error("the port is still open")
+		}
+	})
 }
 
 func TestStopHandsOverFirst(t *testing.T) {
-	r := newRig(t)
-	r.node.set(func(st *cluster.Status) { st.Members[1].Role = cluster.Voter })
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	if err := r.Stop(ctx); err != nil {
-		t.Fatal(err)
-	}
-	if got := strings.Join(r.node.calls, ";"); got != "hand over;stop" {
-		t.Errorf("calls %q, want hand over;stop", got)
-	}
-	if r.Err() != nil {
-		t.Errorf("stopped with %v", r.Err())
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		r.node.set(func(st *cluster.Status) { st.Members[1].Role = cluster.Voter })
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+		if err := r.Stop(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(r.node.calls, ";"); got != "hand over;stop" {
+			t.Errorf("calls %q, want hand over;stop", got)
+		}
+		if r.Err() != nil {
+			t.Errorf("stopped with %v", r.Err())
+		}
+	})
 }
 
 // TestStopEndsWatches: a stream that nobody ends does not hold up a stop.
 func TestStopEndsWatches(t *testing.T) {
 	r := newRig(t)
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{r.addr}, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := dial(t, r.addr, nil)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	if w := <-c.Watch(ctx, "a", clientv3.WithCreatedNotify()); !w.Created {
@@ -556,47 +558,53 @@ func TestStopEndsWatches(t *testing.T) {
 }
 
 func TestEventsAreBounded(t *testing.T) {
-	const maxEvents = 512
-	r := newRig(t)
-	for i := range maxEvents + 10 {
-		r.callbacks.events.Add(event.Compacted{Index: uint64(i)})
-	}
-	var got []struct {
-		Kind, Text string
-		Event      struct{ Index uint64 }
-	}
-	_, body := r.do(t, "GET", "/v1/events")
-	if err := json.Unmarshal([]byte(body), &got); err != nil {
-		t.Fatal(err)
-	}
-	if len(got) != maxEvents || got[0].Event.Index != 10 || got[0].Kind != "compacted" || got[maxEvents-1].Text != fmt.Sprintf("log compacted through index %d", maxEvents+9) {
-		t.Errorf("%d events from %+v to %+v", len(got), got[0], got[len(got)-1])
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		const maxEvents = 512
+		r := newRig(t)
+		for i := range maxEvents + 10 {
+			r.callbacks.events.Add(event.Compacted{Index: uint64(i)})
+		}
+		var got []struct {
+			Kind, Text string
+			Event      struct{ Index uint64 }
+		}
+		_, body := r.do(t, "GET", "/v1/events")
+		if err := json.Unmarshal([]byte(body), &got); err != nil {
+			t.Fatal(err)
+		}
+		if len(got) != maxEvents || got[0].Event.Index != 10 || got[0].Kind != "compacted" || got[maxEvents-1].Text != fmt.Sprintf("log compacted through index %d", maxEvents+9) {
+			t.Errorf("%d events from %+v to %+v", len(got), got[0], got[len(got)-1])
+		}
+	})
 }
 
 // TestIdleConnectionsEnd: a client that holds a connection and asks for nothing costs
 // a file descriptor, and not for ever.
 func TestIdleConnectionsEnd(t *testing.T) {
-	r := newRig(t)
-	for what, s := range map[string]*http.Server{"clients": r.Server.http, "metrics": r.monitoring} {
-		if s.IdleTimeout <= 0 || s.ReadHeaderTimeout <= 0 {
-			t.Errorf("%s: idle for %v, headers within %v", what, s.IdleTimeout, s.ReadHeaderTimeout)
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		for what, s := range map[string]*http.Server{"clients": r.Server.http, "metrics": r.monitoring} {
+			if s.IdleTimeout <= 0 || s.ReadHeaderTimeout <= 0 {
+				t.Errorf("%s: idle for %v, headers within %v", what, s.IdleTimeout, s.ReadHeaderTimeout)
+			}
 		}
-	}
+	})
 }
 
 // A request whose body never ends must not hold a connection open.
 func TestBodiesHaveDeadlines(t *testing.T) {
-	r := newRig(t)
-	clients, ok := r.Server.http.Handler.(*grpcHandler)
-	if !ok {
-		t.Fatalf("%T", r.Server.http.Handler)
-	}
-	for _, h := range []http.Handler{clients.next, r.monitoring.Handler} {
-		if _, ok := h.(*middleware.BodyDeadline); !ok {
-			t.Errorf("%T", h)
+	bubble.Loopback(t, func(t testing.TB) {
+		r := newRig(t)
+		clients, ok := r.Server.http.Handler.(*grpcHandler)
+		if !ok {
+			t.Fatalf("%T", r.Server.http.Handler)
 		}
-	}
+		for _, h := range []http.Handler{clients.next, r.monitoring.Handler} {
+			if _, ok := h.(*middleware.BodyDeadline); !ok {
+				t.Errorf("%T", h)
+			}
+		}
+	})
 }
 
 func (*fakeNode) Require(context.Context, cluster.Feature) error { return nil }

@@ -48,7 +48,7 @@ func TestSlowRequestsOfAServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		if tt.told {
-			out.until(t, "method=/etcdserverpb.KV/Put")
+			out.want(t, "method=/etcdserverpb.KV/Put")
 		} else if strings.Contains(out.String(), "took long") {
 			t.Errorf("it was turned off: %s", out)
 		}

@@ -6,8 +6,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -19,10 +21,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -44,18 +49,54 @@ func (l *logged) String() string {
 	return l.buf.String()
 }
 
-// until waits for words in the log.
-func (l *logged) until(t *testing.T, words string) {
+// want waits for words in the log.
+func (l *logged) want(t testing.TB, words string) {
 	t.Helper()
-	for began := time.Now(); !strings.Contains(l.String(), words); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatalf("the log never says %q:\n%s", words, l)
+	eventually.NoError(t, fmt.Sprintf("the log says %q", words), func() error {
+		if text := l.String(); !strings.Contains(text, words) {
+			return errors.New(text)
 		}
+		return nil
+	})
+}
+
+// startOn is like Start, on the network of the test.
+func startOn(t testing.TB, cfg Config) (*Server, error) {
+	cfg.Node.Network = bubble.Network(t)
+	return Start(t.Context(), cfg)
+}
+
+// newEtcdClient is like clientv3.New, on the network of the test and without a log.
+func newEtcdClient(t testing.TB, cfg clientv3.Config) (*clientv3.Client, error) {
+	cfg.Logger, cfg.DialOptions = zap.NewNop(), append([]grpc.DialOption{bubble.DialOption(t)}, cfg.DialOptions...)
+	return clientv3.New(cfg)
+}
+
+// newHTTPClient returns a client on the network of the test that keeps no connection open. cfg may be nil.
+func newHTTPClient(t testing.TB, cfg *tls.Config) *http.Client {
+	transport := &http.Transport{DialContext: bubble.Dialer(t), TLSClientConfig: cfg, DisableKeepAlives: true}
+	return &http.Client{Transport: transport, Timeout: patience}
+}
+
+// dialTLS is like tls.Dial, on the network of the test.
+func dialTLS(t testing.TB, addr string, cfg *tls.Config) (*tls.Conn, error) {
+	plain, err := bubble.Dial(t, addr)
+	if err != nil {
+		return nil, err
 	}
+	if cfg = cfg.Clone(); cfg.ServerName == "" {
+		cfg.ServerName, _, _ = net.SplitHostPort(addr)
+	}
+	conn := tls.Client(plain, cfg)
+	if err := conn.HandshakeContext(t.Context()); err != nil {
+		plain.Close()
+		return nil, err
+	}
+	return conn, nil
 }
 
 // single is a member that is alone, ready, with its log.
-func single(t *testing.T, change func(*Config)) (*Server, *logged) {
+func single(t testing.TB, change func(*Config)) (*Server, *logged) {
 	t.Helper()
 	out := &logged{}
 	cfg := Config{Listen: "127.0.0.1:0", Node: muster.Config{
@@ -68,7 +109,7 @@ func single(t *testing.T, change func(*Config)) (*Server, *logged) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	s, err := Start(ctx, cfg)
+	s, err := startOn(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +121,7 @@ func single(t *testing.T, change func(*Config)) (*Server, *logged) {
 }
 
 // clientConfig trusts an authority and shows a pair, if any.
-func clientConfig(t *testing.T, caFile string, pair *testcert.Pair) *tls.Config {
+func clientConfig(t testing.TB, caFile string, pair *testcert.Pair) *tls.Config {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool()}
 	b, err := os.ReadFile(caFile)
@@ -99,9 +140,9 @@ func clientConfig(t *testing.T, caFile string, pair *testcert.Pair) *tls.Config 
 }
 
 // putOver writes a key by etcd's client.
-func putOver(t *testing.T, addr string, cfg *tls.Config, within time.Duration) error {
+func putOver(t testing.TB, addr string, cfg *tls.Config, within time.Duration) error {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{addr}, TLS: cfg, Logger: zap.NewNop()})
+	c, err := newEtcdClient(t, clientv3.Config{Endpoints: []string{addr}, TLS: cfg})
 	if err != nil {
 		return err
 	}
@@ -113,9 +154,10 @@ func putOver(t *testing.T, addr string, cfg *tls.Config, within time.Duration) e
 }
 
 // getOver asks by HTTP.
-func getOver(t *testing.T, url string, cfg *tls.Config, h2 bool) (int, string, error) {
+func getOver(t testing.TB, url string, cfg *tls.Config, h2 bool) (int, string, error) {
 	t.Helper()
-	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg, ForceAttemptHTTP2: h2}, Timeout: patience}
+	transport := &http.Transport{DialContext: bubble.Dialer(t), DisableKeepAlives: true, TLSClientConfig: cfg, ForceAttemptHTTP2: h2}
+	c := http.Client{Transport: transport, Timeout: patience}
 	resp, err := c.Get(url)
 	if err != nil {
 		return 0, "", err
@@ -126,187 +168,199 @@ func getOver(t *testing.T, url string, cfg *tls.Config, h2 bool) (int, string, e
 }
 
 func TestTLSOnThePort(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	own := ca.Issue("server", -time.Hour, time.Hour)
-	s, log := single(t, func(c *Config) {
-		c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key}
-	})
-	url := s.ClientAddr()
-	if !strings.HasPrefix(url, "https://127.0.0.1:") {
-		t.Fatalf("clients are told %s", url)
-	}
-	cfg := clientConfig(t, ca.File, nil)
-	if err := putOver(t, url, cfg, patience); err != nil {
-		t.Errorf("put: %v", err)
-	}
-	// Whether a client offers HTTP/2 (curl, browsers) or not.
-	for _, h2 := range []bool{false, true} {
-		if code, body, err := getOver(t, url+"/health", cfg.Clone(), h2); err != nil || code != 200 || !strings.Contains(body, `"true"`) {
-			t.Errorf("health: %d %s %v", code, body, err)
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		own := ca.Issue("server", -time.Hour, time.Hour)
+		s, log := single(t, func(c *Config) {
+			c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key}
+		})
+		url := s.ClientAddr()
+		if !strings.HasPrefix(url, "https://127.0.0.1:") {
+			t.Fatalf("clients are told %s", url)
 		}
-	}
-	if ms := s.Status().Members; ms[0].ClientAddr != url {
-		t.Errorf("the others are told %q", ms[0].ClientAddr)
-	}
-
-	if code, body, err := getOver(t, "http://"+strings.TrimPrefix(url, "https://")+"/health", nil, false); err != nil || code != 400 || !strings.Contains(body, "https://") {
-		t.Errorf("a client in plain text hears %d %q %v", code, body, err)
-	}
-	log.until(t, "a client connected without TLS")
-	other := testcert.New(t, "another ca")
-	if err := putOver(t, url, clientConfig(t, other.File, nil), 300*time.Millisecond); err == nil {
-		t.Error("a client that knows another authority writes")
-	}
-	// The put may have ended before its first handshake did.
-	if _, _, err := getOver(t, url+"/health", clientConfig(t, other.File, nil), false); err == nil {
-		t.Error("a client that knows another authority reads")
-	}
-	log.until(t, "a client's TLS handshake failed")
-
-	// Renewed without a restart.
-	ca.Renew(own, "renewed", -time.Hour, time.Hour)
-	conn, err := tls.Dial("tcp", strings.TrimPrefix(url, "https://"), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	if got := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; got != "renewed" {
-		t.Errorf("it shows the certificate of %q", got)
-	}
-}
-
-func TestTLSOnAPlainPortIsLogged(t *testing.T) {
-	s, log := single(t, nil)
-	if _, _, err := getOver(t, "https://"+s.ClientAddr()+"/health", nil, false); err == nil {
-		t.Error("a plain port answers TLS")
-	}
-	log.until(t, "a client connected with TLS")
-}
-
-func TestClientCertificates(t *testing.T) {
-	ca, other := testcert.New(t, "ca"), testcert.New(t, "another ca")
-	own := ca.Issue("server", -time.Hour, time.Hour)
-	good, bad, strange := ca.Issue("app", -time.Hour, time.Hour), ca.Issue("revoked", -time.Hour, time.Hour), other.Issue("app", -time.Hour, time.Hour)
-	unnamed := ca.Issue("intruder", -time.Hour, time.Hour)
-	crl := filepath.Join(t.TempDir(), "crl.pem")
-	ca.Revoke(crl, bad)
-	s, log := single(t, func(c *Config) {
-		c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File, ClientAuth: true, CRLFile: crl, AllowedHostnames: []string{"app", "revoked"}}
-	})
-	if err := putOver(t, s.ClientAddr(), clientConfig(t, ca.File, &good), patience); err != nil {
-		t.Errorf("with a good certificate: %v", err)
-	}
-	for name, tt := range map[string]struct {
-		pair *testcert.Pair
-	}{
-		"none": {nil}, "of another authority": {&strange}, "revoked": {&bad}, "for another name": {&unnamed},
-	} {
-		cfg := clientConfig(t, ca.File, tt.pair)
-		if err := putOver(t, s.ClientAddr(), cfg, 300*time.Millisecond); err == nil {
-			t.Errorf("with a certificate that is %s it writes", name)
+		cfg := clientConfig(t, ca.File, nil)
+		if err := putOver(t, url, cfg, patience); err != nil {
+			t.Errorf("put: %v", err)
 		}
-		if _, _, err := getOver(t, s.ClientAddr()+"/health", cfg, false); err == nil {
-			t.Errorf("with a certificate that is %s it reads", name)
+		// Whether a client offers HTTP/2 (curl, browsers) or not.
+		for _, h2 := range []bool{false, true} {
+			if code, body, err := getOver(t, url+"/health", cfg.Clone(), h2); err != nil || code != 200 || !strings.Contains(body, `"true"`) {
+				t.Errorf("health: %d %s %v", code, body, err)
+			}
 		}
-	}
-	log.until(t, "a client's TLS handshake failed")
-	// Revoked while it runs.
-	ca.Revoke(crl, bad, good)
-	if _, _, err := getOver(t, s.ClientAddr()+"/health", clientConfig(t, ca.File, &good), false); err == nil {
-		t.Error("a certificate revoked since the start is taken")
-	}
-}
+		if ms := s.Status().Members; ms[0].ClientAddr != url {
+			t.Errorf("the others are told %q", ms[0].ClientAddr)
+		}
 
-func TestAutoTLSKeepsItsCertificate(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "d")
-	var file string
-	start := func() (*Server, []byte) {
-		s, _ := single(t, func(c *Config) { c.TLS.Auto = true; c.Node.DataDir = dir })
-		file = s.cfg.TLS.CertFile
-		b, err := os.ReadFile(file)
+		if code, body, err := getOver(t, "http://"+strings.TrimPrefix(url, "https://")+"/health", nil, false); err != nil || code != 400 || !strings.Contains(body, "https://") {
+			t.Errorf("a client in plain text hears %d %q %v", code, body, err)
+		}
+		log.want(t, "a client connected without TLS")
+		other := testcert.New(t, "another ca")
+		if err := putOver(t, url, clientConfig(t, other.File, nil), 300*time.Millisecond); err == nil {
+			t.Error("a client that knows another authority writes")
+		}
+		// The put may have ended before its first handshake did.
+		if _, _, err := getOver(t, url+"/health", clientConfig(t, other.File, nil), false); err == nil {
+			t.Error("a client that knows another authority reads")
+		}
+		log.want(t, "a client's TLS handshake failed")
+
+		// Renewed without a restart.
+		ca.Renew(own, "renewed", -time.Hour, time.Hour)
+		conn, err := dialTLS(t, strings.TrimPrefix(url, "https://"), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return s, b
-	}
-	s, first := start()
-	if err := putOver(t, s.ClientAddr(), clientConfig(t, file, nil), patience); err != nil {
-		t.Errorf("put: %v", err)
-	}
-	s.Close()
-	s, second := start()
-	if !bytes.Equal(first, second) {
-		t.Error("a restart makes another certificate, which clients that were given the first don't trust")
-	}
-	s.Close()
-	if _, _, err := autoTLS(fsys.OS, dir, []string{"localhost", "127.0.0.1"}, time.Now().Add(autoTLSLife-minAutoTLSLife+time.Hour)); err != nil {
-		t.Fatal(err)
-	}
-	if third, _ := os.ReadFile(file); bytes.Equal(third, second) {
-		t.Error("a certificate that ends soon is kept")
-	}
+		defer conn.Close()
+		if got := conn.ConnectionState().PeerCertificates[0].Subject.CommonName; got != "renewed" {
+			t.Errorf("it shows the certificate of %q", got)
+		}
+	})
+}
+
+func TestTLSOnAPlainPortIsLogged(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		s, log := single(t, nil)
+		if _, _, err := getOver(t, "https://"+s.ClientAddr()+"/health", nil, false); err == nil {
+			t.Error("a plain port answers TLS")
+		}
+		log.want(t, "a client connected with TLS")
+	})
+}
+
+func TestClientCertificates(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		ca, other := testcert.New(t, "ca"), testcert.New(t, "another ca")
+		own := ca.Issue("server", -time.Hour, time.Hour)
+		good, bad, strange := ca.Issue("app", -time.Hour, time.Hour), ca.Issue("revoked", -time.Hour, time.Hour), other.Issue("app", -time.Hour, time.Hour)
+		unnamed := ca.Issue("intruder", -time.Hour, time.Hour)
+		crl := filepath.Join(t.TempDir(), "crl.pem")
+		ca.Revoke(crl, bad)
+		s, log := single(t, func(c *Config) {
+			c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File, ClientAuth: true, CRLFile: crl, AllowedHostnames: []string{"app", "revoked"}}
+		})
+		if err := putOver(t, s.ClientAddr(), clientConfig(t, ca.File, &good), patience); err != nil {
+			t.Errorf("with a good certificate: %v", err)
+		}
+		for name, tt := range map[string]struct {
+			pair *testcert.Pair
+		}{
+			"none": {nil}, "of another authority": {&strange}, "revoked": {&bad}, "for another name": {&unnamed},
+		} {
+			cfg := clientConfig(t, ca.File, tt.pair)
+			if err := putOver(t, s.ClientAddr(), cfg, 300*time.Millisecond); err == nil {
+				t.Errorf("with a certificate that is %s it writes", name)
+			}
+			if _, _, err := getOver(t, s.ClientAddr()+"/health", cfg, false); err == nil {
+				t.Errorf("with a certificate that is %s it reads", name)
+			}
+		}
+		log.want(t, "a client's TLS handshake failed")
+		// Revoked while it runs.
+		ca.Revoke(crl, bad, good)
+		if _, _, err := getOver(t, s.ClientAddr()+"/health", clientConfig(t, ca.File, &good), false); err == nil {
+			t.Error("a certificate revoked since the start is taken")
+		}
+	})
+}
+
+func TestAutoTLSKeepsItsCertificate(t *testing.T) {
+	bubble.Loopback(t, func(t testing.TB) {
+		dir := filepath.Join(t.TempDir(), "d")
+		var file string
+		start := func() (*Server, []byte) {
+			s, _ := single(t, func(c *Config) { c.TLS.Auto = true; c.Node.DataDir = dir })
+			file = s.cfg.TLS.CertFile
+			b, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return s, b
+		}
+		s, first := start()
+		if err := putOver(t, s.ClientAddr(), clientConfig(t, file, nil), patience); err != nil {
+			t.Errorf("put: %v", err)
+		}
+		s.Close()
+		s, second := start()
+		if !bytes.Equal(first, second) {
+			t.Error("a restart makes another certificate, which clients that were given the first don't trust")
+		}
+		s.Close()
+		if _, _, err := autoTLS(fsys.OS, dir, []string{"localhost", "127.0.0.1"}, time.Now().Add(autoTLSLife-minAutoTLSLife+time.Hour)); err != nil {
+			t.Fatal(err)
+		}
+		if third, _ := os.ReadFile(file); bytes.Equal(third, second) {
+			t.Error("a certificate that ends soon is kept")
+		}
+	})
 }
 
 // Members of earlier releases tell their status only on the client port.
 func TestMembersAskEachOtherOverTLS(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	use := func(name string, usages ...x509.ExtKeyUsage) func(*Config) {
-		p := ca.Issue(name, -time.Hour, time.Hour, usages...)
-		return func(c *Config) {
-			c.TLS = TLS{CertFile: p.Cert, KeyFile: p.Key, CAFile: ca.File, ClientAuth: true}
-			if len(usages) > 0 {
-				mine := ca.Issue(name, -time.Hour, time.Hour, x509.ExtKeyUsageClientAuth)
-				c.TLS.ClientCertFile, c.TLS.ClientKeyFile = mine.Cert, mine.Key
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		use := func(name string, usages ...x509.ExtKeyUsage) func(*Config) {
+			p := ca.Issue(name, -time.Hour, time.Hour, usages...)
+			return func(c *Config) {
+				c.TLS = TLS{CertFile: p.Cert, KeyFile: p.Key, CAFile: ca.File, ClientAuth: true}
+				if len(usages) > 0 {
+					mine := ca.Issue(name, -time.Hour, time.Hour, x509.ExtKeyUsageClientAuth)
+					c.TLS.ClientCertFile, c.TLS.ClientKeyFile = mine.Cert, mine.Key
+				}
 			}
 		}
-	}
-	first, _ := single(t, use("n1"))
-	second, _ := single(t, func(c *Config) {
-		use("n2", x509.ExtKeyUsageServerAuth)(c) // and another certificate for the other way
-		c.Node.Name, c.Node.Single, c.Node.JoinOnly = "n2", false, true
-		c.Node.Seeds = []string{first.PeerAddr()}
-	})
-	self := first.Status().Self
-	c, err := second.clientOf(self, address.NetworkOf(t.Context()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if st, err := c.Status(t.Context()); err != nil || st.Self.ID != self.ID {
-		t.Errorf("the status from the client port: %+v, %v", st, err)
-	}
-	st := second.ClusterStatus(t.Context())
-	if len(st.Members) != 2 {
-		t.Fatalf("%+v", st)
-	}
-	for _, m := range st.Members {
-		if m.Err != "" || m.Term == 0 {
-			t.Errorf("%s: %s", m.Name, m.Err)
+		first, _ := single(t, use("n1"))
+		second, _ := single(t, func(c *Config) {
+			use("n2", x509.ExtKeyUsageServerAuth)(c) // and another certificate for the other way
+			c.Node.Name, c.Node.Single, c.Node.JoinOnly = "n2", false, true
+			c.Node.Seeds = []string{first.PeerAddr()}
+		})
+		self := first.Status().Self
+		c, err := second.clientOf(self, address.NetworkOf(t.Context()))
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		if st, err := c.Status(t.Context()); err != nil || st.Self.ID != self.ID {
+			t.Errorf("the status from the client port: %+v, %v", st, err)
+		}
+		st := second.ClusterStatus(t.Context())
+		if len(st.Members) != 2 {
+			t.Fatalf("%+v", st)
+		}
+		for _, m := range st.Members {
+			if m.Err != "" || m.Term == 0 {
+				t.Errorf("%s: %s", m.Name, m.Err)
+			}
+		}
+	})
 }
 
 func TestListenOnSeveralAddresses(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	own := ca.Issue("server", -time.Hour, time.Hour)
-	s, _ := single(t, func(c *Config) {
-		c.Listen = "127.0.0.1:0,http://127.0.0.1:0"
-		c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key}
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		own := ca.Issue("server", -time.Hour, time.Hour)
+		s, _ := single(t, func(c *Config) {
+			c.Listen = "127.0.0.1:0,http://127.0.0.1:0"
+			c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key}
+		})
+		plain := s.ports[1].Addr().String()
+		if code, _, err := getOver(t, "http://"+plain+"/health", nil, false); code != 200 {
+			t.Errorf("the plain one: %d %v", code, err)
+		}
+		if err := putOver(t, plain, nil, patience); err != nil {
+			t.Errorf("the plain one: %v", err)
+		}
+		if err := putOver(t, s.ClientAddr(), clientConfig(t, ca.File, nil), patience); err != nil {
+			t.Errorf("the secure one: %v", err)
+		}
+		taken := s.ports[0].Addr().String()
+		_, err := startOn(t, Config{Listen: "127.0.0.1:0," + taken, Node: muster.Config{DataDir: t.TempDir(), Single: true}})
+		if !errors.Is(err, os.ErrExist) && !strings.Contains(err.Error(), taken) {
+			t.Errorf("on a port that is taken: %v", err)
+		}
 	})
-	plain := s.ports[1].Addr().String()
-	if code, _, err := getOver(t, "http://"+plain+"/health", nil, false); code != 200 {
-		t.Errorf("the plain one: %d %v", code, err)
-	}
-	if err := putOver(t, plain, nil, patience); err != nil {
-		t.Errorf("the plain one: %v", err)
-	}
-	if err := putOver(t, s.ClientAddr(), clientConfig(t, ca.File, nil), patience); err != nil {
-		t.Errorf("the secure one: %v", err)
-	}
-	taken := s.ports[0].Addr().String()
-	_, err := Start(t.Context(), Config{Listen: "127.0.0.1:0," + taken, Node: muster.Config{DataDir: t.TempDir(), Single: true}})
-	if !errors.Is(err, os.ErrExist) && !strings.Contains(err.Error(), taken) {
-		t.Errorf("on a port that is taken: %v", err)
-	}
 }
 
 func TestWrongTLSSettingsAreTold(t *testing.T) {
@@ -336,21 +390,23 @@ func TestWrongTLSSettingsAreTold(t *testing.T) {
 }
 
 func TestTLSVersionsAndCiphers(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	own := ca.Issue("server", -time.Hour, time.Hour)
-	const suite = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
-	s, _ := single(t, func(c *Config) {
-		c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key, MaxVersion: "TLS1.2", CipherSuites: []string{suite}}
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		own := ca.Issue("server", -time.Hour, time.Hour)
+		const suite = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
+		s, _ := single(t, func(c *Config) {
+			c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key, MaxVersion: "TLS1.2", CipherSuites: []string{suite}}
+		})
+		conn, err := dialTLS(t, strings.TrimPrefix(s.ClientAddr(), "https://"), clientConfig(t, ca.File, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		st := conn.ConnectionState()
+		if st.Version != tls.VersionTLS12 || tls.CipherSuiteName(st.CipherSuite) != suite {
+			t.Errorf("%s, %s", tls.VersionName(st.Version), tls.CipherSuiteName(st.CipherSuite))
+		}
 	})
-	conn, err := tls.Dial("tcp", strings.TrimPrefix(s.ClientAddr(), "https://"), clientConfig(t, ca.File, nil))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	st := conn.ConnectionState()
-	if st.Version != tls.VersionTLS12 || tls.CipherSuiteName(st.CipherSuite) != suite {
-		t.Errorf("%s, %s", tls.VersionName(st.Version), tls.CipherSuiteName(st.CipherSuite))
-	}
 }
 
 func TestCipherSuiteAliases(t *testing.T) {

@@ -9,64 +9,69 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/pki"
 )
 
 // Each connection of a client is checked against what the source returns at that time.
 func TestTLSSourceChangesWithoutRestart(t *testing.T) {
-	first, second := testcert.New(t, "first"), testcert.New(t, "second")
-	own, app := first.Issue("server", -time.Hour, time.Hour), first.Issue("app", -time.Hour, time.Hour)
-	nextOwn, nextApp := second.Issue("server", -time.Hour, time.Hour), second.Issue("app", -time.Hour, time.Hour)
-	var source testcert.Source
-	source.Set(first.Credentials(own), nil)
-	s, log := single(t, func(c *Config) { c.TLS = TLS{Source: source.Load, ClientAuth: true} })
-	if err := putOver(t, s.ClientAddr(), clientConfig(t, first.File, &app), patience); err != nil {
-		t.Fatal(err)
-	}
-	expect := func(what string, client *tls.Config, accepted bool) {
-		t.Helper()
-		if _, _, err := getOver(t, s.ClientAddr()+"/health", client, false); (err == nil) != accepted {
-			t.Errorf("%s: error %v, want accepted = %t", what, err, accepted)
+	bubble.Loopback(t, func(t testing.TB) {
+		first, second := testcert.New(t, "first"), testcert.New(t, "second")
+		own, app := first.Issue("server", -time.Hour, time.Hour), first.Issue("app", -time.Hour, time.Hour)
+		nextOwn, nextApp := second.Issue("server", -time.Hour, time.Hour), second.Issue("app", -time.Hour, time.Hour)
+		var source testcert.Source
+		source.Set(first.Credentials(own), nil)
+		s, log := single(t, func(c *Config) { c.TLS = TLS{Source: source.Load, ClientAuth: true} })
+		if err := putOver(t, s.ClientAddr(), clientConfig(t, first.File, &app), patience); err != nil {
+			t.Fatal(err)
 		}
-	}
+		expect := func(what string, client *tls.Config, accepted bool) {
+			t.Helper()
+			if _, _, err := getOver(t, s.ClientAddr()+"/health", client, false); (err == nil) != accepted {
+				t.Errorf("%s: error %v, want accepted = %t", what, err, accepted)
+			}
+		}
 
-	source.Set(pki.Credentials{}, errors.New("the vault is sealed"))
-	expect("the source fails", clientConfig(t, first.File, &app), false)
-	log.until(t, "the vault is sealed")
-	source.Set(pki.Credentials{Certificate: first.Credentials(own).Certificate}, nil)
-	expect("the source has no roots", clientConfig(t, first.File, &app), false)
+		source.Set(pki.Credentials{}, errors.New("the vault is sealed"))
+		expect("the source fails", clientConfig(t, first.File, &app), false)
+		log.want(t, "the vault is sealed")
+		source.Set(pki.Credentials{Certificate: first.Credentials(own).Certificate}, nil)
+		expect("the source has no roots", clientConfig(t, first.File, &app), false)
 
-	source.Set(first.Credentials(own), nil)
-	expect("the source works again", clientConfig(t, first.File, &app), true)
-	expect("no certificate", clientConfig(t, first.File, nil), false)
-	expect("another authority", clientConfig(t, first.File, &nextApp), false)
+		source.Set(first.Credentials(own), nil)
+		expect("the source works again", clientConfig(t, first.File, &app), true)
+		expect("no certificate", clientConfig(t, first.File, nil), false)
+		expect("another authority", clientConfig(t, first.File, &nextApp), false)
 
-	source.Set(first.Credentials(own, app), nil)
-	expect("revoked", clientConfig(t, first.File, &app), false)
+		source.Set(first.Credentials(own, app), nil)
+		expect("revoked", clientConfig(t, first.File, &app), false)
 
-	source.Set(second.Credentials(nextOwn), nil)
-	expect("the new authority", clientConfig(t, second.File, &nextApp), true)
-	expect("the old authority", clientConfig(t, second.File, &app), false)
+		source.Set(second.Credentials(nextOwn), nil)
+		expect("the new authority", clientConfig(t, second.File, &nextApp), true)
+		expect("the old authority", clientConfig(t, second.File, &app), false)
+	})
 }
 
 // A member verifies the client port of another member, but not against the rules for clients.
 func TestTLSSourceForRequestsToMembers(t *testing.T) {
-	ca, other := testcert.New(t, "ca"), testcert.New(t, "other")
-	a, b := ca.Issue("a", -time.Hour, time.Hour), ca.Issue("b", -time.Hour, time.Hour)
-	var asked, asking testcert.Source
-	asked.Set(ca.Credentials(a), nil)
-	s, _ := single(t, func(c *Config) { c.TLS = TLS{Source: asked.Load, ClientAuth: true} })
-	for authority, accepted := range map[*testcert.Authority]bool{ca: true, other: false} {
-		asking.Set(authority.Credentials(b, a), nil)
-		client, err := TLS{Source: asking.Load, ClientAuth: true, AllowedHostnames: []string{"b"}}.forClient()
-		if err != nil {
-			t.Fatal(err)
+	bubble.Loopback(t, func(t testing.TB) {
+		ca, other := testcert.New(t, "ca"), testcert.New(t, "other")
+		a, b := ca.Issue("a", -time.Hour, time.Hour), ca.Issue("b", -time.Hour, time.Hour)
+		var asked, asking testcert.Source
+		asked.Set(ca.Credentials(a), nil)
+		s, _ := single(t, func(c *Config) { c.TLS = TLS{Source: asked.Load, ClientAuth: true} })
+		for authority, accepted := range map[*testcert.Authority]bool{ca: true, other: false} {
+			asking.Set(authority.Credentials(b, a), nil)
+			client, err := TLS{Source: asking.Load, ClientAuth: true, AllowedHostnames: []string{"b"}}.forClient()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, _, err := getOver(t, s.ClientAddr()+"/health", client, false); (err == nil) != accepted {
+				t.Errorf("error %v, want accepted = %t", err, accepted)
+			}
 		}
-		if _, _, err := getOver(t, s.ClientAddr()+"/health", client, false); (err == nil) != accepted {
-			t.Errorf("error %v, want accepted = %t", err, accepted)
-		}
-	}
+	})
 }
 
 func TestUnusableTLSSourceIsAConfigError(t *testing.T) {

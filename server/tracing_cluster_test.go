@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/timeline"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -68,7 +69,7 @@ func TestTracedReadRecordsItsWaitForApply(t *testing.T) {
 	go node.Propose(timeline.WithRequest(ctx, &write), []byte("x"))
 	<-m.entered
 	go node.ReadIndex(timeline.WithRequest(ctx, &read))
-	until(t, func() bool { return read.Confirmed.Load() != nil })
+	eventually.True(t, "the read is confirmed", func() bool { return read.Confirmed.Load() != nil })
 	if r, w := read.Index.Load(), write.Index.Load(); w == 0 || r < w {
 		t.Errorf("the read waits for index %d, and the write has index %d", r, w)
 	}

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
@@ -86,20 +87,30 @@ func (c *collector) all() []span {
 // child waits for a child of parent with the given name and attributes, written as key=value.
 func (c *collector) child(t *testing.T, parent span, name string, attrs ...string) span {
 	t.Helper()
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(5 * time.Millisecond) {
-		for _, s := range c.all() {
+	var found span
+	eventually.NoError(t, "the span arrives", func() error {
+		for _, found = range c.all() {
 			differs := func(attr string) bool {
 				k, v, _ := strings.Cut(attr, "=")
-				return s.attrs[k] != v
+				return found.attrs[k] != v
 			}
-			if s.Name == name && slices.Equal(s.TraceId, parent.TraceId) && slices.Equal(s.ParentSpanId, parent.SpanId) && !slices.ContainsFunc(attrs, differs) {
-				return s
+			below := slices.Equal(found.TraceId, parent.TraceId) && slices.Equal(found.ParentSpanId, parent.SpanId)
+			if found.Name == name && below && !slices.ContainsFunc(attrs, differs) {
+				return nil
 			}
 		}
-	}
-	t.Fatalf("no span %s %q below %q among %v", name, attrs, parent.Name, c.all())
-	return span{}
+		return missingSpan{c, fmt.Sprintf("%s %q below %q", name, attrs, parent.Name)}
+	})
+	return found
 }
+
+// missingSpan is an error that formats the received spans only when it is printed.
+type missingSpan struct {
+	c    *collector
+	want string
+}
+
+func (m missingSpan) Error() string { return fmt.Sprintf("no span %s among %v", m.want, m.c.all()) }
 
 // callerSpan is the span of the client in these tests.
 var callerSpan = span{Span: &tracepb.Span{Name: "caller", TraceId: []byte("0123456789abcdef"), SpanId: []byte("01234567")}}
@@ -114,7 +125,7 @@ func withTraceparent(t *testing.T, header string) context.Context {
 }
 
 // succeeds returns a function that ends the test if a request has failed.
-func succeeds(t *testing.T) func(any, error) {
+func succeeds(t testing.TB) func(any, error) {
 	return func(_ any, err error) {
 		t.Helper()
 		if err != nil {
@@ -143,7 +154,9 @@ func TestTracesHaveEtcdsSpansAndNoSecrets(t *testing.T) {
 	ok(stream, err)
 	ok(stream.Recv())
 	<-cli.Watch(ctx, "w", clientv3.WithCreatedNotify())
-	until(t, func() bool { return slices.ContainsFunc(c.all(), func(s span) bool { return s.Name == "watch" }) })
+	eventually.True(t, "the watch has a span", func() bool {
+		return slices.ContainsFunc(c.all(), func(s span) bool { return s.Name == "watch" })
+	})
 	endStreams()
 
 	id := fmt.Sprint("id=", lease.ID)

@@ -1,14 +1,12 @@
 package server
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/pem"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,7 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/network/transport"
 )
 
-// virtualCluster is a cluster of whole servers on a network in memory, for tests in virtual time. It has a
+// virtualCluster is a cluster of whole servers on a network in memory, for tests in [bubble.Run]. It has a
 // token. Each server speaks TLS on port 2379, and plain text on port 2479.
 type virtualCluster struct {
 	t       *testing.T
@@ -39,7 +37,6 @@ type virtualCluster struct {
 func newVirtualCluster(t *testing.T) *virtualCluster {
 	c := &virtualCluster{t: t, net: transport.NewMemory(), dir: t.TempDir(), token: muster.NewToken(0), servers: map[string]*Server{}}
 	c.must(nil, os.WriteFile(filepath.Join(c.dir, "jwt"), []byte(rand.Text()), 0o600))
-	t.Cleanup(func() { time.Sleep(time.Minute) }) // goroutines of closed connections may still wait for timers
 	for _, name := range []string{"n1", "n2", "n3"} {
 		c.start(name, nil)
 	}
@@ -57,15 +54,6 @@ func (c *virtualCluster) must(_ any, err error) {
 	c.t.Helper()
 	if err != nil {
 		c.t.Fatal(err)
-	}
-}
-
-func (c *virtualCluster) await(what string, done func() bool) {
-	c.t.Helper()
-	for end := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			c.t.Fatalf("timed out waiting until %s", what)
-		}
 	}
 }
 
@@ -90,11 +78,8 @@ func (c *virtualCluster) start(name string, change func(*muster.Config)) *Server
 	if change != nil {
 		change(&cfg.Node)
 	}
-	network := c.net.Node(name)
-	cfg.Node.Network = network
-	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }
-	ctx := address.WithNetwork(c.t.Context(), address.Network{Listen: network.Listen, Dial: dial})
-	s, err := Start(ctx, cfg)
+	cfg.Node.Network = c.net.Node(name)
+	s, err := Start(address.WithHost(c.t.Context(), cfg.Node.Network), cfg)
 	c.must(nil, err)
 	c.t.Cleanup(func() { s.Close() })
 	c.servers[name] = s

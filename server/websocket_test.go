@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -11,17 +12,19 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
 // socket is a client's WebSocket.
 type socket struct {
 	*websocket.Conn
-	t *testing.T
+	t testing.TB
 }
 
 // opened opens a WebSocket; header holds names and values in turn.
-func opened(t *testing.T, url string, header ...string) *socket {
+func opened(t testing.TB, url string, header ...string) *socket {
 	t.Helper()
 	c, _, err := tryToOpen(t, url, nil, header...)
 	if err != nil {
@@ -30,9 +33,9 @@ func opened(t *testing.T, url string, header ...string) *socket {
 	return c
 }
 
-func tryToOpen(t *testing.T, url string, client *http.Client, header ...string) (*socket, int, error) {
+func tryToOpen(t testing.TB, url string, client *http.Client, header ...string) (*socket, int, error) {
 	t.Helper()
-	o := &websocket.DialOptions{HTTPClient: client, HTTPHeader: http.Header{}}
+	o := &websocket.DialOptions{HTTPClient: cmp.Or(client, newHTTPClient(t, nil)), HTTPHeader: http.Header{}}
 	for i := 0; i+1 < len(header); i += 2 {
 		switch header[i] {
 		case "Sec-WebSocket-Protocol":
@@ -94,32 +97,24 @@ func (s *socket) hears(want ...string) {
 const xHeader = `"header":{"cluster_id":"X","member_id":"X","revision":"%d","raft_term":"X"}`
 
 func TestWebSocketWatches(t *testing.T) {
-	s, _ := single(t, nil)
-	c := opened(t, "ws://"+s.ClientAddr()+"/v3/watch")
-	header := func(rev int) string { return fmt.Sprintf(xHeader, rev) }
-	c.say(`{"create_request":{"key":"YQ=="}}`)
-	c.hears(`{"result":{` + header(1) + `,"created":true}}`)
-	if code, body, _ := inJSON(t, s.ClientAddr(), "/v3/kv/put", `{"key":"YQ==","value":"Yg=="}`); code != 200 {
-		t.Fatal(code, body)
-	}
-	c.hears(`{"result":{` + header(2) + `,"events":[{"kv":{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"Yg=="}}]}}`)
-	c.say(`{"create_request":{"key":"Yg==","watch_id":7}}` + "\n" + `{"cancel_request":`) // messages needn't be whole requests
-	c.say(`{"watch_id":7}}`)
-	c.hears(`{"result":{`+header(2)+`,"watch_id":"7","created":true}}`, `{"result":{`+header(2)+`,"watch_id":"7","canceled":true}}`)
-	if err := c.Close(websocket.StatusNormalClosure, ""); err != nil {
-		t.Error(err)
-	}
-	within(t, "the watch outlives its socket", func() bool { return s.store.WatchStats().Groups == 0 })
-}
-
-// within waits for a state.
-func within(t *testing.T, otherwise string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal(otherwise)
+	bubble.Loopback(t, func(t testing.TB) {
+		s, _ := single(t, nil)
+		c := opened(t, "ws://"+s.ClientAddr()+"/v3/watch")
+		header := func(rev int) string { return fmt.Sprintf(xHeader, rev) }
+		c.say(`{"create_request":{"key":"YQ=="}}`)
+		c.hears(`{"result":{` + header(1) + `,"created":true}}`)
+		if code, body, _ := inJSON(t, s.ClientAddr(), "/v3/kv/put", `{"key":"YQ==","value":"Yg=="}`); code != 200 {
+			t.Fatal(code, body)
 		}
-	}
+		c.hears(`{"result":{` + header(2) + `,"events":[{"kv":{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"Yg=="}}]}}`)
+		c.say(`{"create_request":{"key":"Yg==","watch_id":7}}` + "\n" + `{"cancel_request":`) // messages needn't be whole requests
+		c.say(`{"watch_id":7}}`)
+		c.hears(`{"result":{`+header(2)+`,"watch_id":"7","created":true}}`, `{"result":{`+header(2)+`,"watch_id":"7","canceled":true}}`)
+		if err := c.Close(websocket.StatusNormalClosure, ""); err != nil {
+			t.Error(err)
+		}
+		eventually.True(t, "the watch ends with its socket", func() bool { return s.store.WatchStats().Groups == 0 })
+	})
 }
 
 // Methods that take one request answer it, and that is that. etcd 3.7 waits there
@@ -150,101 +145,105 @@ func TestWebSocketAnswersOneRequest(t *testing.T) {
 	waiting.say(`{"name":"bA=="}`)
 	waiting.say(`{"name":"bA=="}`) // which nobody reads
 	locks := func() int { return s.metrics.Calls.InFlight("/v3lockpb.Lock/Lock") }
-	within(t, "the second is not asked", func() bool { return locks() == 1 })
+	eventually.True(t, "the second request arrives", func() bool { return locks() == 1 })
 	waiting.Close(websocket.StatusNormalClosure, "")
-	within(t, "it waits after its client has gone", func() bool { return locks() == 0 })
+	eventually.True(t, "the wait ends with its client", func() bool { return locks() == 0 })
 }
 
 func TestWebSocketOfNoUse(t *testing.T) {
-	s, _ := single(t, nil)
-	c := opened(t, "ws://"+s.ClientAddr()+"/v3/lease/keepalive")
-	c.say(`{"ID":7}{"ID":{}}`)
-	c.hears(`{"result":{`+fmt.Sprintf(xHeader, 1)+`,"ID":"X"}}`, "1007")
-	c = opened(t, "ws://"+s.ClientAddr()+"/v3/watch")
-	c.say(`{"create_request":{"key":"YQ=="}}{bad}`)
-	c.hears(`{"result":{`+fmt.Sprintf(xHeader, 1)+`,"created":true}}`, "1007")
-	within(t, "the watch outlives its socket", func() bool { return s.store.WatchStats().Groups == 0 })
+	bubble.Loopback(t, func(t testing.TB) {
+		s, _ := single(t, nil)
+		c := opened(t, "ws://"+s.ClientAddr()+"/v3/lease/keepalive")
+		c.say(`{"ID":7}{"ID":{}}`)
+		c.hears(`{"result":{`+fmt.Sprintf(xHeader, 1)+`,"ID":"X"}}`, "1007")
+		c = opened(t, "ws://"+s.ClientAddr()+"/v3/watch")
+		c.say(`{"create_request":{"key":"YQ=="}}{bad}`)
+		c.hears(`{"result":{`+fmt.Sprintf(xHeader, 1)+`,"created":true}}`, "1007")
+		eventually.True(t, "the watch ends with its socket", func() bool { return s.store.WatchStats().Groups == 0 })
+	})
 }
 
 func TestWebSocketOrigins(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	own, user := ca.Issue("server", -time.Hour, time.Hour), ca.Issue("", -time.Hour, time.Hour)
-	open := func(s *Server, header ...string) (int, string) {
-		client := &http.Client{}
-		at, secure := strings.CutPrefix(s.ClientAddr(), "https://")
-		if secure {
-			client.Transport = &http.Transport{TLSClientConfig: clientConfig(t, ca.File, &user)}
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		own, user := ca.Issue("server", -time.Hour, time.Hour), ca.Issue("", -time.Hour, time.Hour)
+		open := func(s *Server, header ...string) (int, string) {
+			client := newHTTPClient(t, nil)
+			at, secure := strings.CutPrefix(s.ClientAddr(), "https://")
+			if secure {
+				client = newHTTPClient(t, clientConfig(t, ca.File, &user))
+			}
+			c, code, err := tryToOpen(t, map[bool]string{false: "ws://", true: "wss://"}[secure]+at+"/v3/kv/range", client, header...)
+			if err != nil {
+				return code, ""
+			}
+			c.say(`{"key":"YQ=="}`)
+			return code, c.hear()
 		}
-		c, code, err := tryToOpen(t, map[bool]string{false: "ws://", true: "wss://"}[secure]+at+"/v3/kv/range", client, header...)
-		if err != nil {
-			return code, ""
-		}
-		c.say(`{"key":"YQ=="}`)
-		return code, c.hear()
-	}
-	list, _ := single(t, func(c *Config) {
-		c.HTTP.CORS = []string{"https://good.example"}
-		c.HTTP.HostWhitelist = []string{"127.0.0.1"}
-	})
-	all, _ := single(t, func(c *Config) { c.HTTP.CORS = []string{"*"} })
-	secured := func(cors string) *Server {
-		s, _ := single(t, func(c *Config) {
-			c.HTTP.CORS = []string{cors}
-			c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File, ClientAuth: true}
+		list, _ := single(t, func(c *Config) {
+			c.HTTP.CORS = []string{"https://good.example"}
+			c.HTTP.HostWhitelist = []string{"127.0.0.1"}
 		})
-		return s
-	}
-	allSecured, listSecured := secured("*"), secured("https://good.example")
-	for _, tt := range []struct {
-		what   string
-		s      *Server
-		origin string
-		header []string
-		code   int
-	}{
-		{"no page", list, "", nil, 101},
-		{"a page of its own", list, "http://" + list.ClientAddr(), nil, 101},
-		{"a site of the list", list, "https://good.example", nil, 101},
-		{"another site", list, "https://evil.example", nil, 403},
-		{"a name that is not known", list, "", []string{"Host", "evil.example"}, 421},
-		{"any site", all, "https://evil.example", nil, 101},
-		{"any site, with a certificate", allSecured, "https://evil.example", nil, 403},
-		{"no page, with a certificate", allSecured, "", nil, 101},
-		{"a site of the list, with a certificate", listSecured, "https://good.example", nil, 101},
-	} {
-		header := tt.header
-		if tt.origin != "" {
-			header = append(header, "Origin", tt.origin)
+		all, _ := single(t, func(c *Config) { c.HTTP.CORS = []string{"*"} })
+		secured := func(cors string) *Server {
+			s, _ := single(t, func(c *Config) {
+				c.HTTP.CORS = []string{cors}
+				c.TLS = TLS{CertFile: own.Cert, KeyFile: own.Key, CAFile: ca.File, ClientAuth: true}
+			})
+			return s
 		}
-		if code, _ := open(tt.s, header...); code != tt.code {
-			t.Errorf("%s: %d, want %d", tt.what, code, tt.code)
+		allSecured, listSecured := secured("*"), secured("https://good.example")
+		for _, tt := range []struct {
+			what   string
+			s      *Server
+			origin string
+			header []string
+			code   int
+		}{
+			{"no page", list, "", nil, 101},
+			{"a page of its own", list, "http://" + list.ClientAddr(), nil, 101},
+			{"a site of the list", list, "https://good.example", nil, 101},
+			{"another site", list, "https://evil.example", nil, 403},
+			{"a name that is not known", list, "", []string{"Host", "evil.example"}, 421},
+			{"any site", all, "https://evil.example", nil, 101},
+			{"any site, with a certificate", allSecured, "https://evil.example", nil, 403},
+			{"no page, with a certificate", allSecured, "", nil, 101},
+			{"a site of the list, with a certificate", listSecured, "https://good.example", nil, 101},
+		} {
+			header := tt.header
+			if tt.origin != "" {
+				header = append(header, "Origin", tt.origin)
+			}
+			if code, _ := open(tt.s, header...); code != tt.code {
+				t.Errorf("%s: %d, want %d", tt.what, code, tt.code)
+			}
 		}
-	}
-	// With users, a cookie says who asks: not for a page of any site.
-	for _, q := range [][2]string{
-		{"user/add", `{"name":"root","password":"p"}`}, {"role/add", `{"name":"root"}`},
-		{"user/grant", `{"user":"root","role":"root"}`}, {"enable", `{}`},
-	} {
-		if code, body, _ := inJSON(t, all.ClientAddr(), "/v3/auth/"+q[0], q[1]); code != 200 {
-			t.Fatalf("%s: %d %s", q[0], code, body)
+		// With users, a cookie says who asks: not for a page of any site.
+		for _, q := range [][2]string{
+			{"user/add", `{"name":"root","password":"p"}`}, {"role/add", `{"name":"root"}`},
+			{"user/grant", `{"user":"root","role":"root"}`}, {"enable", `{}`},
+		} {
+			if code, body, _ := inJSON(t, all.ClientAddr(), "/v3/auth/"+q[0], q[1]); code != 200 {
+				t.Fatalf("%s: %d %s", q[0], code, body)
+			}
 		}
-	}
-	_, body, _ := inJSON(t, all.ClientAddr(), "/v3/auth/authenticate", `{"name":"root","password":"p"}`)
-	_, token, _ := strings.Cut(body, `"token":"`)
-	token = strings.TrimSuffix(token, `"}`)
-	for _, tt := range []struct {
-		header []string
-		want   string
-	}{
-		{[]string{"Sec-WebSocket-Protocol", "Bearer, " + token}, "revision"},
-		{[]string{"Sec-WebSocket-Protocol", "Bearer, " + token, "Origin", "https://evil.example"}, "revision"},
-		{[]string{"Sec-WebSocket-Protocol", "Bearer, nonsense"}, "invalid auth token"},
-		{[]string{"Cookie", "token=" + url.PathEscape(token)}, "revision"},
-		{[]string{"Cookie", "token=" + url.PathEscape(token), "Origin", "https://evil.example"}, "user name is empty"},
-		{nil, "user name is empty"},
-	} {
-		if _, got := open(all, tt.header...); !strings.Contains(got, tt.want) {
-			t.Errorf("%v: %s, want %s", tt.header, got, tt.want)
+		_, body, _ := inJSON(t, all.ClientAddr(), "/v3/auth/authenticate", `{"name":"root","password":"p"}`)
+		_, token, _ := strings.Cut(body, `"token":"`)
+		token = strings.TrimSuffix(token, `"}`)
+		for _, tt := range []struct {
+			header []string
+			want   string
+		}{
+			{[]string{"Sec-WebSocket-Protocol", "Bearer, " + token}, "revision"},
+			{[]string{"Sec-WebSocket-Protocol", "Bearer, " + token, "Origin", "https://evil.example"}, "revision"},
+			{[]string{"Sec-WebSocket-Protocol", "Bearer, nonsense"}, "invalid auth token"},
+			{[]string{"Cookie", "token=" + url.PathEscape(token)}, "revision"},
+			{[]string{"Cookie", "token=" + url.PathEscape(token), "Origin", "https://evil.example"}, "user name is empty"},
+			{nil, "user name is empty"},
+		} {
+			if _, got := open(all, tt.header...); !strings.Contains(got, tt.want) {
+				t.Errorf("%v: %s, want %s", tt.header, got, tt.want)
+			}
 		}
-	}
+	})
 }

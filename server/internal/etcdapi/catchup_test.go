@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/route"
 	"github.com/musterhq/muster/statemachine"
@@ -90,65 +91,67 @@ func firstOf[T any](s grpc.ServerStreamingClient[T], err error) error {
 // TestNobodyBeforeItHasCaughtUp: a member that does not know yet that authentication
 // is enabled refuses requests without a user.
 func TestNobodyBeforeItHasCaughtUp(t *testing.T) {
-	all := []byte{0}
-	asked := map[string]func(context.Context, *grpc.ClientConn) error{
-		"watch": func(ctx context.Context, c *grpc.ClientConn) error {
-			w, err := pb.NewWatchClient(c).Watch(ctx)
-			if err != nil {
+	bubble.Run(t, func(t *testing.T) {
+		all := []byte{0}
+		asked := map[string]func(context.Context, *grpc.ClientConn) error{
+			"watch": func(ctx context.Context, c *grpc.ClientConn) error {
+				w, err := pb.NewWatchClient(c).Watch(ctx)
+				if err != nil {
+					return err
+				}
+				create := &pb.WatchCreateRequest{Key: all, RangeEnd: all, StartRevision: 1}
+				if err := w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
+					return err
+				}
+				resp, err := w.Recv()
+				if err == nil && resp.Canceled {
+					err = errors.New(resp.CancelReason)
+				}
 				return err
-			}
-			create := &pb.WatchCreateRequest{Key: all, RangeEnd: all, StartRevision: 1}
-			if err := w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
+			},
+			"remove": func(ctx context.Context, c *grpc.ClientConn) error {
+				_, err := pb.NewClusterClient(c).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: 2})
 				return err
-			}
-			resp, err := w.Recv()
-			if err == nil && resp.Canceled {
-				err = errors.New(resp.CancelReason)
-			}
-			return err
-		},
-		"remove": func(ctx context.Context, c *grpc.ClientConn) error {
-			_, err := pb.NewClusterClient(c).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: 2})
-			return err
-		},
-		"compact": func(ctx context.Context, c *grpc.ClientConn) error {
-			_, err := pb.NewKVClient(c).Compact(ctx, &pb.CompactionRequest{Revision: 2})
-			return err
-		},
-		"disarm": func(ctx context.Context, c *grpc.ClientConn) error {
-			_, err := pb.NewMaintenanceClient(c).Alarm(ctx,
-				&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_CORRUPT})
-			return err
-		},
-		"read": func(ctx context.Context, c *grpc.ClientConn) error {
-			_, err := pb.NewKVClient(c).Range(ctx, &pb.RangeRequest{Key: all, RangeEnd: all, Serializable: true})
-			return err
-		},
-		"stream": func(ctx context.Context, c *grpc.ClientConn) error {
-			return firstOf(pb.NewKVClient(c).RangeStream(ctx, &pb.RangeRequest{Key: all, RangeEnd: all, Serializable: true}))
-		},
-		"snapshot": func(ctx context.Context, c *grpc.ClientConn) error {
-			return firstOf(pb.NewMaintenanceClient(c).Snapshot(ctx, &pb.SnapshotRequest{}))
-		},
-		"leases": func(ctx context.Context, c *grpc.ClientConn) error {
-			_, err := pb.NewLeaseClient(c).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
-			return err
-		},
-	}
-	check := func(what string, came bool, ask func(context.Context, *grpc.ClientConn) error, want error) {
-		r := behindRig(t, came)
-		var text string
-		if err := ask(testContext(t), r.conn(t)); err != nil {
-			text = status.Convert(err).Message()
+			},
+			"compact": func(ctx context.Context, c *grpc.ClientConn) error {
+				_, err := pb.NewKVClient(c).Compact(ctx, &pb.CompactionRequest{Revision: 2})
+				return err
+			},
+			"disarm": func(ctx context.Context, c *grpc.ClientConn) error {
+				_, err := pb.NewMaintenanceClient(c).Alarm(ctx,
+					&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_CORRUPT})
+				return err
+			},
+			"read": func(ctx context.Context, c *grpc.ClientConn) error {
+				_, err := pb.NewKVClient(c).Range(ctx, &pb.RangeRequest{Key: all, RangeEnd: all, Serializable: true})
+				return err
+			},
+			"stream": func(ctx context.Context, c *grpc.ClientConn) error {
+				return firstOf(pb.NewKVClient(c).RangeStream(ctx, &pb.RangeRequest{Key: all, RangeEnd: all, Serializable: true}))
+			},
+			"snapshot": func(ctx context.Context, c *grpc.ClientConn) error {
+				return firstOf(pb.NewMaintenanceClient(c).Snapshot(ctx, &pb.SnapshotRequest{}))
+			},
+			"leases": func(ctx context.Context, c *grpc.ClientConn) error {
+				_, err := pb.NewLeaseClient(c).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
+				return err
+			},
 		}
-		if want == nil && text != "" || want != nil && text != want.Error() && text != status.Convert(want).Message() {
-			t.Errorf("%s, by nobody, of a member that came just now: %v: %q, want %v", what, came, text, want)
+		check := func(what string, came bool, ask func(context.Context, *grpc.ClientConn) error, want error) {
+			r := behindRig(t, came)
+			var text string
+			if err := ask(testContext(t), r.conn(t)); err != nil {
+				text = status.Convert(err).Message()
+			}
+			if want == nil && text != "" || want != nil && text != want.Error() && text != status.Convert(want).Message() {
+				t.Errorf("%s, by nobody, of a member that came just now: %v: %q, want %v", what, came, text, want)
+			}
 		}
-	}
-	for what, ask := range asked {
-		check(what, false, ask, rpctypes.ErrGRPCUserEmpty)
-		check(what, true, ask, rpctypes.ErrGRPCUserEmpty)
-	}
+		for what, ask := range asked {
+			check(what, false, ask, rpctypes.ErrGRPCUserEmpty)
+			check(what, true, ask, rpctypes.ErrGRPCUserEmpty)
+		}
+	})
 }
 
 // TestHTTPBeforeItHasCaughtUp is the same test for plain HTTP.
@@ -185,18 +188,20 @@ func TestAdmittedAndNoMore(t *testing.T) {
 // TestStoodStill: without a leader, a restarted member answers serializable reads from
 // the state that it had before, and a new member returns an error.
 func TestStoodStill(t *testing.T) {
-	for _, came := range []bool{false, true} {
-		r := behindRig(t, came)
-		r.node.onRead = func(context.Context, int) error { return muster.ErrNotLeader }
-		r.node.status.Leader = 0
-		_, err := pb.NewKVClient(r.conn(t)).Range(testContext(t), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
-		if (err != nil) != came {
-			t.Errorf("came %v: %v", came, err)
+	bubble.Run(t, func(t *testing.T) {
+		for _, came := range []bool{false, true} {
+			r := behindRig(t, came)
+			r.node.onRead = func(context.Context, int) error { return muster.ErrNotLeader }
+			r.node.status.Leader = 0
+			_, err := pb.NewKVClient(r.conn(t)).Range(testContext(t), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
+			if (err != nil) != came {
+				t.Errorf("came %v: %v", came, err)
+			}
+			if _, err := pb.NewMaintenanceClient(r.conn(t)).Status(testContext(t), &pb.StatusRequest{}); err != nil {
+				t.Errorf("status: %v", err)
+			}
 		}
-		if _, err := pb.NewMaintenanceClient(r.conn(t)).Status(testContext(t), &pb.StatusRequest{}); err != nil {
-			t.Errorf("status: %v", err)
-		}
-	}
+	})
 }
 
 // Without a leader, a restarted member serves when it has applied the committed part of its log.

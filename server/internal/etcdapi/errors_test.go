@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -91,17 +92,19 @@ func TestEtcdsClientNeverRepeatsAWrite(t *testing.T) {
 func TestEtcdsClientRepeatsReadsWhereThatCanHelp(t *testing.T) {
 	for _, tt := range errorTable {
 		t.Run(tt.name, func(t *testing.T) {
-			r := newRig(t)
-			r.node.onRead = func(_ context.Context, n int) error {
-				if n == 1 {
-					return tt.is
+			bubble.Run(t, func(t *testing.T) {
+				r := newRig(t)
+				r.node.onRead = func(_ context.Context, n int) error {
+					if n == 1 {
+						return tt.is
+					}
+					return nil
 				}
-				return nil
-			}
-			_, err := r.client(t).Get(testContext(t), "k")
-			if repeated := err == nil && r.node.reads == 2; repeated != tt.read {
-				t.Errorf("error %v after %d reads; want the read to be repeated: %v", err, r.node.reads, tt.read)
-			}
+				_, err := r.client(t).Get(testContext(t), "k")
+				if repeated := err == nil && r.node.reads == 2; repeated != tt.read {
+					t.Errorf("error %v after %d reads; want the read to be repeated: %v", err, r.node.reads, tt.read)
+				}
+			})
 		})
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -309,42 +310,44 @@ func TestKeepAlivesOfAClient(t *testing.T) {
 // TestKeepAliveEnds: a stream ends when a renewal fails, when the server stops, and
 // when the leader is lost if the client requires one.
 func TestKeepAliveEnds(t *testing.T) {
-	r, f, lease, _ := leaseRig(t)
-	ctx := testContext(t)
-	begin := func(ctx context.Context) grpc.BidiStreamingClient[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse] {
-		t.Helper()
-		stream, err := lease.LeaseKeepAlive(ctx)
-		if err != nil {
-			t.Fatal(err)
+	bubble.Run(t, func(t *testing.T) {
+		r, f, lease, _ := leaseRig(t)
+		ctx := testContext(t)
+		begin := func(ctx context.Context) grpc.BidiStreamingClient[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse] {
+			t.Helper()
+			stream, err := lease.LeaseKeepAlive(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}); err != nil {
+				t.Fatal(err)
+			}
+			return stream
 		}
-		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}); err != nil {
-			t.Fatal(err)
+		for _, c := range []struct{ is, want error }{
+			{muster.ErrNotLeader, rpctypes.ErrGRPCNoLeader},
+			{context.DeadlineExceeded, rpctypes.ErrGRPCTimeout},
+		} {
+			f.fail(c.is)
+			if _, err := begin(ctx).Recv(); !errors.Is(err, c.want) {
+				t.Errorf("%v ends the stream with %v, want %v", c.is, err, c.want)
+			}
 		}
-		return stream
-	}
-	for _, c := range []struct{ is, want error }{
-		{muster.ErrNotLeader, rpctypes.ErrGRPCNoLeader},
-		{context.DeadlineExceeded, rpctypes.ErrGRPCTimeout},
-	} {
-		f.fail(c.is)
-		if _, err := begin(ctx).Recv(); !errors.Is(err, c.want) {
-			t.Errorf("%v ends the stream with %v, want %v", c.is, err, c.want)
+		f.fail(nil)
+		needs := begin(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
+		other := begin(ctx)
+		for _, s := range []grpc.BidiStreamingClient[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]{needs, other} {
+			if resp, err := s.Recv(); err != nil || resp.TTL != 0 {
+				t.Fatal(resp, err)
+			}
 		}
-	}
-	f.fail(nil)
-	needs := begin(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
-	other := begin(ctx)
-	for _, s := range []grpc.BidiStreamingClient[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]{needs, other} {
-		if resp, err := s.Recv(); err != nil || resp.TTL != 0 {
-			t.Fatal(resp, err)
+		r.node.loseLeader()
+		if _, err := needs.Recv(); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+			t.Errorf("the leader is lost: %v", err)
 		}
-	}
-	r.node.loseLeader()
-	if _, err := needs.Recv(); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
-		t.Errorf("the leader is lost: %v", err)
-	}
-	r.api.EndStreams()
-	if _, err := other.Recv(); status.Code(err) != codes.Unavailable {
-		t.Errorf("the server stops: %v", err)
-	}
+		r.api.EndStreams()
+		if _, err := other.Recv(); status.Code(err) != codes.Unavailable {
+			t.Errorf("the server stops: %v", err)
+		}
+	})
 }
