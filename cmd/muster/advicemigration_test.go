@@ -44,7 +44,7 @@ func TestMigrationAdvice(t *testing.T) {
 	// commands waits for a reason with the given words, and returns the commands in its advice.
 	commands := func(words string) (all []string) {
 		t.Helper()
-		eventually(t, words, "why", "--output", "json", "--endpoint", target)
+		awaitOutput(t, words, "why", "--output", "json", "--endpoint", target)
 		var answer admin.WhyAnswer
 		if err := json.Unmarshal([]byte(run(target, "why --output json")), &answer); err != nil {
 			t.Fatal(err)
@@ -90,7 +90,7 @@ func TestMigrationAdvice(t *testing.T) {
 
 	follow(commands("follows etcd"))
 	run(target, "put new value")
-	eventually(t, "value", "get", "key", "--endpoint", target)
+	awaitOutput(t, "value", "get", "key", "--endpoint", target)
 	if why := run(target, "why --output json"); strings.Contains(why, "migrat") {
 		t.Errorf("after the migration: %s", why)
 	}

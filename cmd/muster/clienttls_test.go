@@ -7,53 +7,58 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
 func TestCommandsOverTLS(t *testing.T) {
 	t.Parallel()
-	ca := testcert.New(t, "ca")
-	own, app := ca.Issue("n1", -time.Hour, time.Hour), ca.Issue("app", -time.Hour, time.Hour)
-	client := nobody(t)
-	startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t),
-		"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
-	with := []string{"--endpoint", client, "--cacert", ca.File, "--cert", app.Cert, "--key", app.Key}
-	eventually(t, "written", append([]string{"put", "a", "b"}, with...)...)
-	eventually(t, "https://"+client, append([]string{"status"}, with...)...)
-	eventually(t, "n1 at https://"+client, append([]string{"why"}, with...)...)
-	env := []string{"MUSTER_ENDPOINT=https://" + client, "MUSTER_CACERT=" + ca.File, "MUSTER_CERT=" + app.Cert, "MUSTER_KEY=" + app.Key}
-	if code, out, stderr := runMuster(env, "get", "a"); code != exit.OK || !strings.Contains(out, "b") {
-		t.Errorf("by the environment: exit %d, %s%s", code, out, stderr)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		own, app := ca.Issue("n1", -time.Hour, time.Hour), ca.Issue("app", -time.Hour, time.Hour)
+		client := nobody(t)
+		startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t),
+			"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
+		with := []string{"--endpoint", client, "--cacert", ca.File, "--cert", app.Cert, "--key", app.Key}
+		awaitOutput(t, "written", append([]string{"put", "a", "b"}, with...)...)
+		awaitOutput(t, "https://"+client, append([]string{"status"}, with...)...)
+		awaitOutput(t, "n1 at https://"+client, append([]string{"why"}, with...)...)
+		env := []string{"MUSTER_ENDPOINT=https://" + client, "MUSTER_CACERT=" + ca.File, "MUSTER_CERT=" + app.Cert, "MUSTER_KEY=" + app.Key}
+		if code, out, stderr := runCommand(t, env, "get", "a"); code != exit.OK || !strings.Contains(out, "b") {
+			t.Errorf("by the environment: exit %d, %s%s", code, out, stderr)
+		}
 
-	for _, tt := range []struct {
-		want string
-		args []string
-	}{
-		{"can't connect to a member", []string{"--endpoint", "https://" + nobody(t), "--cacert", ca.File}},
-		{"can't be verified", []string{"--endpoint", "https://" + client, "--cert", app.Cert, "--key", app.Key}},
-		{"use --cert FILE", []string{"--endpoint", client, "--cacert", ca.File}},
-		{"must be given together", []string{"--endpoint", client, "--cert", app.Cert}},
-		{"holds no certificate", []string{"--endpoint", client, "--cacert", app.Key}},
-	} {
-		for _, what := range [][]string{{"get", "a"}, {"status"}} {
-			if code, _, stderr := runMuster(nil, append(what, tt.args...)...); code == exit.OK || !strings.Contains(stderr, tt.want) {
-				t.Errorf("%s %s: exit %d, %s; want something with %q", what, tt.args, code, stderr, tt.want)
+		for _, tt := range []struct {
+			want string
+			args []string
+		}{
+			{"can't connect to a member", []string{"--endpoint", "https://" + nobody(t), "--cacert", ca.File}},
+			{"can't be verified", []string{"--endpoint", "https://" + client, "--cert", app.Cert, "--key", app.Key}},
+			{"use --cert FILE", []string{"--endpoint", client, "--cacert", ca.File}},
+			{"must be given together", []string{"--endpoint", client, "--cert", app.Cert}},
+			{"holds no certificate", []string{"--endpoint", client, "--cacert", app.Key}},
+		} {
+			for _, what := range [][]string{{"get", "a"}, {"status"}} {
+				if code, _, stderr := runCommand(t, nil, append(what, tt.args...)...); code == exit.OK || !strings.Contains(stderr, tt.want) {
+					t.Errorf("%s %s: exit %d, %s; want something with %q", what, tt.args, code, stderr, tt.want)
+				}
 			}
 		}
-	}
-	if code, _, stderr := runMuster(nil, "get", "a", "--endpoint", "https://"+client, "--insecure-skip-tls-verify", "--cert", app.Cert, "--key", app.Key); code != exit.OK {
-		t.Errorf("without a look at the certificate: exit %d, %s", code, stderr)
-	}
+		if code, _, stderr := runCommand(t, nil, "get", "a", "--endpoint", "https://"+client, "--insecure-skip-tls-verify", "--cert", app.Cert, "--key", app.Key); code != exit.OK {
+			t.Errorf("without a look at the certificate: exit %d, %s", code, stderr)
+		}
+	})
 }
 
 func TestTLSToAPlainPort(t *testing.T) {
-	client := nobody(t)
-	startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t))
-	eventually(t, "written", "put", "a", "b", "--endpoint", client)
-	for _, what := range [][]string{{"get", "a"}, {"status"}} {
-		if code, _, stderr := runMuster(nil, append(what, "--endpoint", "https://"+client)...); code == exit.OK || !strings.Contains(stderr, "does not use TLS") {
-			t.Errorf("%s: exit %d, %s", what, code, stderr)
+	bubble.Loopback(t, func(t testing.TB) {
+		client := nobody(t)
+		startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t))
+		awaitOutput(t, "written", "put", "a", "b", "--endpoint", client)
+		for _, what := range [][]string{{"get", "a"}, {"status"}} {
+			if code, _, stderr := runCommand(t, nil, append(what, "--endpoint", "https://"+client)...); code == exit.OK || !strings.Contains(stderr, "does not use TLS") {
+				t.Errorf("%s: exit %d, %s", what, code, stderr)
+			}
 		}
-	}
+	})
 }

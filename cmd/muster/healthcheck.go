@@ -124,7 +124,7 @@ func (p healthProbe) check(ctx context.Context, cfg server.Config) error {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, addr) // 0.0.0.0 means this machine
+			return address.Dial(ctx, network, addr) // 0.0.0.0 means this machine
 		},
 		// The certificate need not name the local address, and the request has no secret.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},

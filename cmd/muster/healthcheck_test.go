@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -8,44 +9,49 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
 func TestHealthcheckFollowsTheConfiguration(t *testing.T) {
-	ca := testcert.New(t, "ca")
-	own, foreign := ca.Issue("own", -time.Hour, time.Hour), testcert.New(t, "other").Issue("own", -time.Hour, time.Hour)
-	mutualTLS := func(p testcert.Pair) []string {
-		return []string{"--single", "--tls-cert", p.Cert, "--tls-key", p.Key, "--tls-ca", ca.File, "--tls-client-auth"}
-	}
 	for name, tt := range map[string]struct {
-		args []string
-		err  string
+		args   []string
+		err    string
+		signer string // if not empty, the port needs client certificates of "ca", and this authority signs its own
 	}{
 		"allowed hosts":       {args: []string{"--single", "--host-whitelist", "db.example"}},
 		"token":               {args: []string{"--single", "--token", muster.NewToken(0)}},
 		"self-signed":         {args: []string{"--single", "--auto-tls"}},
-		"client certificates": {args: mutualTLS(own)},
-		"metrics address":     {args: append(mutualTLS(foreign), "--listen-metrics", "http://"+nobody(t))},
-		"no cluster":          {args: []string{"--join-only", "--seeds", nobody(t)}, err: "not a member of a cluster yet"},
+		"client certificates": {args: []string{"--single"}, signer: "ca"},
+		"metrics address":     {args: []string{"--single", "--listen-metrics", "http://127.0.0.1:2381"}, signer: "other"},
+		"no cluster":          {args: []string{"--join-only", "--seeds", "127.0.0.1:1"}, err: "not a member of a cluster yet"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			args := slices.Concat([]string{"serve", "--data-dir", t.TempDir(), "--listen", nobody(t), "--peer-listen", nobody(t)}, tt.args)
-			start(t, args...)
-			cfg, err := memberConfig(container.Member{Args: args[1:], Dir: "."})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-				err = readiness.check(t.Context(), cfg)
-				if err == nil && tt.err == "" || err != nil && tt.err != "" && strings.Contains(err.Error(), tt.err) {
-					// Docker Swarm lets members find each other only after this check has passed.
-					if err := liveness.check(t.Context(), cfg); err != nil {
-						t.Error(err)
-					}
-					return
+			bubble.Loopback(t, func(t testing.TB) {
+				args := slices.Concat([]string{"serve", "--data-dir", t.TempDir(), "--listen", nobody(t), "--peer-listen", nobody(t)}, tt.args)
+				if tt.signer != "" {
+					authorities := map[string]*testcert.Authority{"ca": testcert.New(t, "ca"), "other": testcert.New(t, "other")}
+					own := authorities[tt.signer].Issue("own", -time.Hour, time.Hour)
+					args = append(args, "--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", authorities["ca"].File, "--tls-client-auth")
 				}
-			}
-			t.Errorf("got error %v, want %q", err, tt.err)
+				start(t, args...)
+				cfg, err := memberConfig(container.Member{Args: args[1:], Dir: "."})
+				if err != nil {
+					t.Fatal(err)
+				}
+				eventually.NoError(t, "the check has the expected result", func() error {
+					err := readiness.check(t.Context(), cfg)
+					if err == nil && tt.err == "" || err != nil && tt.err != "" && strings.Contains(err.Error(), tt.err) {
+						return nil
+					}
+					return fmt.Errorf("got error %w, want %q", err, tt.err)
+				})
+				// Docker Swarm lets members find each other only after this check has passed.
+				if err := liveness.check(t.Context(), cfg); err != nil {
+					t.Error(err)
+				}
+			})
 		})
 	}
 }

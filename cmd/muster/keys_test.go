@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,11 +19,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
 // shell runs commands against one endpoint.
 type shell struct {
-	t        *testing.T
+	t        testing.TB
 	endpoint string
 }
 
@@ -32,7 +32,7 @@ type shell struct {
 func (s shell) run(want exit.Code, input, line string) string {
 	s.t.Helper()
 	var out, stderr bytes.Buffer
-	a := &app{in: strings.NewReader(input), out: &out, err: &stderr}
+	a := &app{in: strings.NewReader(input), out: &out, err: &stderr, network: bubble.Network(s.t)}
 	a.env = map[string]string{"ETCDCTL_ENDPOINTS": s.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
 	args := strings.Fields(line)
 	for i := range args {
@@ -81,58 +81,58 @@ func TestValuesAreEscapedUnlessAskedForRaw(t *testing.T) {
 
 func TestPutWithTTLLeavesOneLease(t *testing.T) {
 	t.Parallel()
-	s := shell{t, servingAlone(t)}
-	s.run(exit.Failed, "", "put missing --ignore-value --ttl 600")
-	s.want("", "lease list", "found 0 leases\n")
-	lease := strings.Fields(s.run(exit.OK, "", "put k v --ttl 10m"))[6]
-	if out := s.run(exit.OK, "", "lease timetolive --keys "+lease); !strings.Contains(out, "TTL(600s)") || !strings.Contains(out, "[k]") {
-		t.Errorf("timetolive has printed %q", out)
-	}
-	s.want(`lease("k") = "`+lease+"\"\n\n\n\n", "txn", "SUCCESS\n")
+	bubble.Loopback(t, func(t testing.TB) {
+		s := shell{t, servingAlone(t)}
+		s.run(exit.Failed, "", "put missing --ignore-value --ttl 600")
+		s.want("", "lease list", "found 0 leases\n")
+		lease := strings.Fields(s.run(exit.OK, "", "put k v --ttl 10m"))[6]
+		if out := s.run(exit.OK, "", "lease timetolive --keys "+lease); !strings.Contains(out, "TTL(600s)") || !strings.Contains(out, "[k]") {
+			t.Errorf("timetolive has printed %q", out)
+		}
+		s.want(`lease("k") = "`+lease+"\"\n\n\n\n", "txn", "SUCCESS\n")
+	})
 }
 
 func TestLargeListsAreStreamedAtOneRevision(t *testing.T) {
 	t.Parallel()
-	s := shell{t, servingAlone(t)}
-	const large, small, size = 4, 20, 600_000
-	for i := range large + small {
-		value := "v"
-		if i < large {
-			value = strings.Repeat("v", size)
-		}
-		s.run(exit.OK, value, fmt.Sprintf("put k%02d", i))
-	}
-	if n := len(s.run(exit.OK, "", "get k --prefix")); n > large*size+100*(large+small) {
-		t.Errorf("the table has %d bytes", n)
-	}
-	for i, format := range []string{"-o", "-w"} {
-		var out bytes.Buffer
-		a := &app{err: io.Discard, out: writerFunc(func(b []byte) (int, error) {
-			if out.Len() == 0 {
-				s.want("", fmt.Sprint("del k2", i), "1 deleted\n")
+	bubble.Loopback(t, func(t testing.TB) {
+		s := shell{t, servingAlone(t)}
+		const large, small, size = 4, 20, 600_000
+		for i := range large + small {
+			value := "v"
+			if i < large {
+				value = strings.Repeat("v", size)
 			}
-			return out.Write(b)
-		})}
-		code := a.run([]string{"get", "k", "--prefix", format, "json", "--endpoint", s.endpoint, "--timeout", "1m"})
-		var got struct {
-			Count int
-			KVs   []json.RawMessage
+			s.run(exit.OK, value, fmt.Sprintf("put k%02d", i))
 		}
-		err := json.Unmarshal(out.Bytes(), &got)
-		if code != exit.OK || err != nil || got.Count != large+small-i || len(got.KVs) != got.Count {
-			t.Errorf("%s json: exit %d, %d of %d keys, %v", format, code, len(got.KVs), got.Count, err)
+		if n := len(s.run(exit.OK, "", "get k --prefix")); n > large*size+100*(large+small) {
+			t.Errorf("the table has %d bytes", n)
 		}
-	}
+		for i, format := range []string{"-o", "-w"} {
+			var out bytes.Buffer
+			a := &app{network: bubble.Network(t), err: io.Discard, out: writerFunc(func(b []byte) (int, error) {
+				if out.Len() == 0 {
+					s.want("", fmt.Sprint("del k2", i), "1 deleted\n")
+				}
+				return out.Write(b)
+			})}
+			code := a.run([]string{"get", "k", "--prefix", format, "json", "--endpoint", s.endpoint, "--timeout", "1m"})
+			var got struct {
+				Count int
+				KVs   []json.RawMessage
+			}
+			err := json.Unmarshal(out.Bytes(), &got)
+			if code != exit.OK || err != nil || got.Count != large+small-i || len(got.KVs) != got.Count {
+				t.Errorf("%s json: exit %d, %d of %d keys, %v", format, code, len(got.KVs), got.Count, err)
+			}
+		}
+	})
 }
 
 // serveGRPC starts a server with the services that register adds, and returns its address.
-func serveGRPC(t *testing.T, register func(*grpc.Server)) string {
+func serveGRPC(t testing.TB, register func(*grpc.Server)) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := grpc.NewServer()
+	l, s := bubble.Listen(t), grpc.NewServer()
 	register(s)
 	go s.Serve(l)
 	t.Cleanup(s.Stop)
@@ -149,7 +149,7 @@ type breakingKV struct {
 
 var errBroken = status.Error(codes.Unavailable, "error reading from server: EOF")
 
-func (k *breakingKV) serve(t *testing.T) string {
+func (k *breakingKV) serve(t testing.TB) string {
 	return serveGRPC(t, func(s *grpc.Server) { pb.RegisterKVServer(s, k); pb.RegisterWatchServer(s, k) })
 }
 
@@ -194,57 +194,63 @@ func (k *breakingKV) Watch(stream pb.Watch_WatchServer) error {
 
 func TestBrokenStreamsContinueWhereTheyWere(t *testing.T) {
 	t.Parallel()
-	s := shell{t, new(breakingKV).serve(t)}
-	s.want("", "get a z --keys-only", "a\nb\nc\n")
-	s.want("", "get a z --keys-only --limit 2", "a\nb\n")
-	s.run(exit.Failed, "", "get a z --order descend")
-	if got, want := s.run(exit.Failed, "", "watch k"), "PUT\nk\n10\nPUT\nk\n11\nPUT\nk\n21\n"; got != want {
-		t.Errorf("watch has printed %q, want %q", got, want)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		s := shell{t, new(breakingKV).serve(t)}
+		s.want("", "get a z --keys-only", "a\nb\nc\n")
+		s.want("", "get a z --keys-only --limit 2", "a\nb\n")
+		s.run(exit.Failed, "", "get a z --order descend")
+		if got, want := s.run(exit.Failed, "", "watch k"), "PUT\nk\n10\nPUT\nk\n11\nPUT\nk\n21\n"; got != want {
+			t.Errorf("watch has printed %q, want %q", got, want)
+		}
+	})
 }
 
 func TestOnlyARefusedWriteGoesToTheNextEndpoint(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct {
-		err  error
-		code exit.Code
-		next int32
-	}{{rpctypes.ErrGRPCNoLeader, exit.OK, 1}, {rpctypes.ErrGRPCTimeout, exit.Unknown, 0}, {errBroken, exit.Unknown, 0}} {
-		first, next := &breakingKV{putErr: tt.err}, &breakingKV{}
-		shell{t, first.serve(t) + "," + next.serve(t)}.run(tt.code, "", "put k v")
-		if first.puts.Load() != 1 || next.puts.Load() != tt.next {
-			t.Errorf("%v: the endpoints got %d and %d puts", tt.err, first.puts.Load(), next.puts.Load())
+	bubble.Loopback(t, func(t testing.TB) {
+		for _, tt := range []struct {
+			err  error
+			code exit.Code
+			next int32
+		}{{rpctypes.ErrGRPCNoLeader, exit.OK, 1}, {rpctypes.ErrGRPCTimeout, exit.Unknown, 0}, {errBroken, exit.Unknown, 0}} {
+			first, next := &breakingKV{putErr: tt.err}, &breakingKV{}
+			shell{t, first.serve(t) + "," + next.serve(t)}.run(tt.code, "", "put k v")
+			if first.puts.Load() != 1 || next.puts.Load() != tt.next {
+				t.Errorf("%v: the endpoints got %d and %d puts", tt.err, first.puts.Load(), next.puts.Load())
+			}
 		}
-	}
+	})
 }
 
 func TestVariablesOfEtcdctl(t *testing.T) {
 	t.Parallel()
-	e, gone := servingAlone(t), nobody(t)
-	guard(t, e)
-	for _, tt := range []struct {
-		env, line string
-		code      exit.Code
-		says      string
-	}{
-		{"ETCDCTL_USER=root ETCDCTL_PASSWORD=root", "user list", exit.OK, "ann\nroot\n"},
-		{"ETCDCTL_PASSWORD=root", "--user root user get ann", exit.OK, "User: ann"},
-		{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann", "user list --user root:root", exit.OK, "ann"},
-		{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann MUSTER_USER=root:root", "user list", exit.OK, "ann"},
-		{"ETCDCTL_USER=ann:ann", "watch k", exit.Failed, "muster: etcdserver: permission denied"},
-		{"ETCDCTL_ENDPOINTS=" + gone + " MUSTER_ENDPOINT=" + e, "status", exit.OK, "leader"},
-		{"ETCDCTL_ENDPOINTS=" + gone, "--debug --endpoints " + e + " status", exit.OK, "leader"},
-		{"ETCDCTL_WRITE_OUT=json", "status", exit.OK, `"members"`},
-		{"ETCDCTL_WRITE_OUT=json", "status -o table", exit.OK, "NAME"},
-		{"ETCDCTL_DIAL_TIMEOUT=soon", "status", exit.Usage, "ETCDCTL_DIAL_TIMEOUT"},
-		{"ETCDCTL_CACERT=/no/such/file", "status", exit.Usage, "/no/such/file"},
-		{"ETCDCTL_CACERT=/no/such/file", "version", exit.OK, "muster"},
-	} {
-		env := append([]string{"ETCDCTL_API=3", "ETCDCTL_ENDPOINTS=http://" + e, "ETCDCTL_COMMAND_TIMEOUT=1m"}, strings.Fields(tt.env)...)
-		if code, out, stderr := runMuster(env, strings.Fields(tt.line)...); code != tt.code || !strings.Contains(out+stderr, tt.says) {
-			t.Errorf("%s muster %s: exit %d, %s%s; want %d and %q", tt.env, tt.line, code, out, stderr, tt.code, tt.says)
+	bubble.Loopback(t, func(t testing.TB) {
+		e, gone := servingAlone(t), nobody(t)
+		guard(t, e)
+		for _, tt := range []struct {
+			env, line string
+			code      exit.Code
+			says      string
+		}{
+			{"ETCDCTL_USER=root ETCDCTL_PASSWORD=root", "user list", exit.OK, "ann\nroot\n"},
+			{"ETCDCTL_PASSWORD=root", "--user root user get ann", exit.OK, "User: ann"},
+			{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann", "user list --user root:root", exit.OK, "ann"},
+			{"ETCDCTL_USER=ann ETCDCTL_PASSWORD=ann MUSTER_USER=root:root", "user list", exit.OK, "ann"},
+			{"ETCDCTL_USER=ann:ann", "watch k", exit.Failed, "muster: etcdserver: permission denied"},
+			{"ETCDCTL_ENDPOINTS=" + gone + " MUSTER_ENDPOINT=" + e, "status", exit.OK, "leader"},
+			{"ETCDCTL_ENDPOINTS=" + gone, "--debug --endpoints " + e + " status", exit.OK, "leader"},
+			{"ETCDCTL_WRITE_OUT=json", "status", exit.OK, `"members"`},
+			{"ETCDCTL_WRITE_OUT=json", "status -o table", exit.OK, "NAME"},
+			{"ETCDCTL_DIAL_TIMEOUT=soon", "status", exit.Usage, "ETCDCTL_DIAL_TIMEOUT"},
+			{"ETCDCTL_CACERT=/no/such/file", "status", exit.Usage, "/no/such/file"},
+			{"ETCDCTL_CACERT=/no/such/file", "version", exit.OK, "muster"},
+		} {
+			env := append([]string{"ETCDCTL_API=3", "ETCDCTL_ENDPOINTS=http://" + e, "ETCDCTL_COMMAND_TIMEOUT=1m"}, strings.Fields(tt.env)...)
+			if code, out, stderr := runCommand(t, env, strings.Fields(tt.line)...); code != tt.code || !strings.Contains(out+stderr, tt.says) {
+				t.Errorf("%s muster %s: exit %d, %s%s; want %d and %q", tt.env, tt.line, code, out, stderr, tt.code, tt.says)
+			}
 		}
-	}
+	})
 }
 
 // The lines are those of docs/security.md, with passwords in place of the prompts.

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/address"
 )
 
 func main() {
@@ -39,6 +40,7 @@ type app struct {
 	env      map[string]string
 	exit     func(code int)
 	signals  chan os.Signal // replaces the signals of the system, unless it is nil
+	network  muster.Network // replaces the network of the system, unless it is nil
 }
 
 // run executes a command line.
@@ -55,7 +57,7 @@ func (a *app) run(args []string) exit.Code {
 	root.SetErr(a.err)
 	cmd, err := checkCommand(root, args)
 	if err == nil {
-		cmd, err = root.ExecuteContextC(out.ctx)
+		cmd, err = root.ExecuteContextC(address.WithHost(out.ctx, a.network))
 	}
 	if err = out.check(err); err == nil {
 		return exit.OK

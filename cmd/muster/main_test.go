@@ -21,9 +21,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/config"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
-	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/server"
 )
@@ -33,18 +34,42 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// runMuster carries out one command line in this process.
+// runMuster carries out one command line in this process, on the system's network.
 func runMuster(env []string, args ...string) (code exit.Code, stdout, stderr string) {
+	return runOnNetwork(nil, env, args)
+}
+
+// runCommand is like runMuster, on the network of the test.
+func runCommand(t testing.TB, env []string, args ...string) (code exit.Code, stdout, stderr string) {
+	return runOnNetwork(bubble.Network(t), env, args)
+}
+
+func runOnNetwork(network muster.Network, env, args []string) (code exit.Code, stdout, stderr string) {
 	var out, err bytes.Buffer
-	a := &app{in: strings.NewReader("from standard input"), out: &out, err: &err, env: config.Environment(env)}
+	a := &app{in: strings.NewReader("from standard input"), out: &out, err: &err, env: environment(env), network: network}
 	code = a.run(args)
 	return code, out.String(), err.String()
 }
 
-// answering is an HTTP endpoint with fixed answers by "METHOD path".
-func answering(t *testing.T, answers map[string]string) string {
+// environment returns the variables for a command. It adds those that keep `muster serve` from tuning the
+// garbage collector, which would slow down all later tests.
+func environment(variables []string) map[string]string {
+	return config.Environment(append([]string{"GOGC=100", "GOMEMLIMIT=off"}, variables...))
+}
+
+// serveHTTP starts an HTTP server, and returns its address.
+func serveHTTP(t testing.TB, handler http.HandlerFunc) string {
 	t.Helper()
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	l, s := bubble.Listen(t), &http.Server{Handler: handler}
+	go s.Serve(l)
+	t.Cleanup(func() { s.Close() })
+	return l.Addr().String()
+}
+
+// answering is an HTTP endpoint with fixed answers by "METHOD path".
+func answering(t testing.TB, answers map[string]string) string {
+	t.Helper()
+	return serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 		a, ok := answers[r.Method+" "+r.URL.RequestURI()]
 		if !ok {
 			http.NotFound(w, r)
@@ -57,15 +82,13 @@ func answering(t *testing.T, answers map[string]string) string {
 			a = rest
 		}
 		fmt.Fprint(w, a)
-	}))
-	t.Cleanup(s.Close)
-	return s.Listener.Addr().String()
+	})
 }
 
 // nobody is an address that nobody listens on.
-func nobody(t *testing.T) string {
+func nobody(t testing.TB) string {
 	t.Helper()
-	return loopback.Addrs(t, 1)[0]
+	return bubble.FreeAddr(t)
 }
 
 func TestDamagedEndpointVariable(t *testing.T) {
@@ -114,39 +137,43 @@ func TestExitCodesAreDocumented(t *testing.T) {
 }
 
 func TestUnreachableEndpointSaysWhereAndWhatToDo(t *testing.T) {
-	gone := nobody(t)
-	for _, line := range []string{"status", "members", "why", "leave", "abandon-genesis --gone b", "remove x", "promote x", "transfer", "get k", "put k v", "del k"} {
-		args := append(strings.Fields(line), "--endpoint", gone, "--timeout", "300ms")
-		code, out, stderr := runMuster(nil, args...)
-		if code != exit.Failed || out != "" || !strings.Contains(stderr, "can't connect to a member at "+gone) || !strings.Contains(stderr, "muster serve") {
-			t.Errorf("muster %s: exit %d, %q, %q", line, code, out, stderr)
+	bubble.Loopback(t, func(t testing.TB) {
+		gone := nobody(t)
+		for _, line := range []string{"status", "members", "why", "leave", "abandon-genesis --gone b", "remove x", "promote x", "transfer", "get k", "put k v", "del k"} {
+			args := append(strings.Fields(line), "--endpoint", gone, "--timeout", "300ms")
+			code, out, stderr := runCommand(t, nil, args...)
+			if code != exit.Failed || out != "" || !strings.Contains(stderr, "can't connect to a member at "+gone) || !strings.Contains(stderr, "muster serve") {
+				t.Errorf("muster %s: exit %d, %q, %q", line, code, out, stderr)
+			}
 		}
-	}
+	})
 }
 
 func TestEndpointsAreTriedInTurn(t *testing.T) {
-	gone := nobody(t)
-	live := answering(t, map[string]string{
-		"POST /v1/members/b/remove":  `{"done":"b was removed"}`,
-		"POST /v1/members/b/promote": `{"done":"b may vote"}`,
-		"GET /v1/why?cluster=1":      `{"node":"a","cluster":"c","stage":"member"}`,
+	bubble.Loopback(t, func(t testing.TB) {
+		gone := nobody(t)
+		live := answering(t, map[string]string{
+			"POST /v1/members/b/remove":  `{"done":"b was removed"}`,
+			"POST /v1/members/b/promote": `{"done":"b may vote"}`,
+			"GET /v1/why?cluster=1":      `{"node":"a","cluster":"c","stage":"member"}`,
+		})
+		code, out, stderr := runCommand(t, nil, "remove", "b", "--endpoint", gone, "--endpoint", live)
+		if code != exit.OK || out != "b was removed\n" {
+			t.Errorf("exit %d, %q, %q", code, out, stderr)
+		}
+		if code, out, stderr := runCommand(t, nil, "promote", "b", "--endpoint", live); code != exit.OK || out != "b may vote\n" {
+			t.Errorf("promote: exit %d, %q, %q", code, out, stderr)
+		}
+		if code, _, stderr := runCommand(t, []string{"MUSTER_ENDPOINT=" + gone + "," + live}, "why"); code != exit.OK {
+			t.Errorf("from the environment: exit %d, %q", code, stderr)
+		}
+		// A refusal is an answer: nobody else is asked.
+		refusing := answering(t, map[string]string{"POST /v1/leave": `409|{"code":"refused","error":"leave: refused: no quorum would be left","outcome":"did_not_happen"}`})
+		code, _, stderr = runCommand(t, nil, "leave", "--endpoint", refusing)
+		if code != exit.Failed || stderr != "muster: leave: refused: no quorum would be left\n" {
+			t.Errorf("exit %d, %q", code, stderr)
+		}
 	})
-	code, out, stderr := runMuster(nil, "remove", "b", "--endpoint", gone, "--endpoint", live)
-	if code != exit.OK || out != "b was removed\n" {
-		t.Errorf("exit %d, %q, %q", code, out, stderr)
-	}
-	if code, out, stderr := runMuster(nil, "promote", "b", "--endpoint", live); code != exit.OK || out != "b may vote\n" {
-		t.Errorf("promote: exit %d, %q, %q", code, out, stderr)
-	}
-	if code, _, stderr := runMuster([]string{"MUSTER_ENDPOINT=" + gone + "," + live}, "why"); code != exit.OK {
-		t.Errorf("from the environment: exit %d, %q", code, stderr)
-	}
-	// A refusal is an answer: nobody else is asked.
-	refusing := answering(t, map[string]string{"POST /v1/leave": `409|{"code":"refused","error":"leave: refused: no quorum would be left","outcome":"did_not_happen"}`})
-	code, _, stderr = runMuster(nil, "leave", "--endpoint", refusing)
-	if code != exit.Failed || stderr != "muster: leave: refused: no quorum would be left\n" {
-		t.Errorf("exit %d, %q", code, stderr)
-	}
 }
 
 func TestUnknownOutcomeExits4(t *testing.T) {
@@ -187,16 +214,18 @@ func TestPlainTextAtAPortThatSpeaksTLS(t *testing.T) {
 }
 
 func TestSomethingElseAtTheEndpoint(t *testing.T) {
-	e := answering(t, map[string]string{"GET /v1/why?cluster=1": "<html>"})
-	if code, _, stderr := runMuster(nil, "why", "--endpoint", e); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
-		t.Errorf("exit %d, %q", code, stderr)
-	}
-	if code, _, stderr := runMuster(nil, "status", "--endpoint", e); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
-		t.Errorf("exit %d, %q", code, stderr)
-	}
-	if code, _, stderr := runMuster(nil, "get", "k", "--endpoint", e, "--timeout", "2s"); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
-		t.Errorf("exit %d, %q", code, stderr)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		e := answering(t, map[string]string{"GET /v1/why?cluster=1": "<html>"})
+		if code, _, stderr := runCommand(t, nil, "why", "--endpoint", e); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
+			t.Errorf("exit %d, %q", code, stderr)
+		}
+		if code, _, stderr := runCommand(t, nil, "status", "--endpoint", e); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
+			t.Errorf("exit %d, %q", code, stderr)
+		}
+		if code, _, stderr := runCommand(t, nil, "get", "k", "--endpoint", e, "--timeout", "2s"); code != exit.Failed || !strings.Contains(stderr, "is not the client port of a member") {
+			t.Errorf("exit %d, %q", code, stderr)
+		}
+	})
 }
 
 // fakeKV answers gRPC.
@@ -238,34 +267,27 @@ func (k *fakeKV) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse
 	}}, k.err
 }
 
-func servingKV(t *testing.T) (*fakeKV, string) {
+func servingKV(t testing.TB) (*fakeKV, string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	k, s := &fakeKV{}, grpc.NewServer()
-	pb.RegisterKVServer(s, k)
-	done := make(chan struct{})
-	go func() { defer close(done); s.Serve(l) }()
-	t.Cleanup(func() { s.Stop(); <-done })
-	return k, l.Addr().String()
+	k := &fakeKV{}
+	return k, serveGRPC(t, func(s *grpc.Server) { pb.RegisterKVServer(s, k) })
 }
 
 func TestKeys(t *testing.T) {
-	k, e := servingKV(t)
-	for _, tt := range []struct{ line, out, err string }{
-		{"put k v", "written at revision 7\n", ""},
-		{"put k -", "written at revision 99\n", ""},
-		{"put k v --output json", "{\n  \"revision\": 7\n}\n", ""},
-		{"del k", "1 deleted\n", ""},
-		{"del k --prefix", "3 deleted\n", ""},
-		{"get none", "", "no such key\n"},
-		{"get k", `KEY      VALUE         REVISION  VERSION
+	bubble.Loopback(t, func(t testing.TB) {
+		k, e := servingKV(t)
+		for _, tt := range []struct{ line, out, err string }{
+			{"put k v", "written at revision 7\n", ""},
+			{"put k -", "written at revision 99\n", ""},
+			{"put k v --output json", "{\n  \"revision\": 7\n}\n", ""},
+			{"del k", "1 deleted\n", ""},
+			{"del k --prefix", "3 deleted\n", ""},
+			{"get none", "", "no such key\n"},
+			{"get k", `KEY      VALUE         REVISION  VERSION
 k        a value              7        3
 "k\xff"  "two\nlines"         8        1
 `, "2 of 3 keys shown\n"},
-		{"get k --output json", `{
+			{"get k --output json", `{
   "revision": 9,
   "count": 3,
   "more": true,
@@ -288,82 +310,89 @@ k        a value              7        3
   ]
 }
 `, ""},
-	} {
-		code, out, stderr := runMuster(nil, append(strings.Fields(tt.line), "--endpoint", e)...)
-		if code != exit.OK || out != tt.out || stderr != tt.err {
-			t.Errorf("muster %s: exit %d\n%s%s\nwant\n%s%s", tt.line, code, out, stderr, tt.out, tt.err)
+		} {
+			code, out, stderr := runCommand(t, nil, append(strings.Fields(tt.line), "--endpoint", e)...)
+			if code != exit.OK || out != tt.out || stderr != tt.err {
+				t.Errorf("muster %s: exit %d\n%s%s\nwant\n%s%s", tt.line, code, out, stderr, tt.out, tt.err)
+			}
 		}
-	}
-	runMuster(nil, "get", "k", "--prefix", "--rev", "5", "--limit", "6", "--serializable", "--endpoint", e)
-	if r := k.last; string(r.Key) != "k" || string(r.RangeEnd) != "l" || r.Revision != 5 || r.Limit != 6 || !r.Serializable {
-		t.Errorf("get --prefix asked for %v", r)
-	}
-	for prefix, end := range map[string]string{"a\xfe": "a\xff", "ke\xc3": "ke\xc4", "a\uFFFD": "a\xef\xbf\xbe", "a\xff": "b", "\xff": "\x00"} {
-		runMuster(nil, "get", prefix, "--prefix", "--endpoint", e)
-		if r := k.last; string(r.Key) != prefix || string(r.RangeEnd) != end {
-			t.Errorf("get --prefix %q asked for %q to %q, want %q", prefix, r.Key, r.RangeEnd, end)
+		runCommand(t, nil, "get", "k", "--prefix", "--rev", "5", "--limit", "6", "--serializable", "--endpoint", e)
+		if r := k.last; string(r.Key) != "k" || string(r.RangeEnd) != "l" || r.Revision != 5 || r.Limit != 6 || !r.Serializable {
+			t.Errorf("get --prefix asked for %v", r)
 		}
-	}
-	runMuster(nil, "get", "", "--prefix", "--endpoint", e)
-	if r := k.last; string(r.Key) != "\x00" || string(r.RangeEnd) != "\x00" {
-		t.Errorf("get of everything asked for %v", r)
-	}
+		for prefix, end := range map[string]string{"a\xfe": "a\xff", "ke\xc3": "ke\xc4", "a\uFFFD": "a\xef\xbf\xbe", "a\xff": "b", "\xff": "\x00"} {
+			runCommand(t, nil, "get", prefix, "--prefix", "--endpoint", e)
+			if r := k.last; string(r.Key) != prefix || string(r.RangeEnd) != end {
+				t.Errorf("get --prefix %q asked for %q to %q, want %q", prefix, r.Key, r.RangeEnd, end)
+			}
+		}
+		runCommand(t, nil, "get", "", "--prefix", "--endpoint", e)
+		if r := k.last; string(r.Key) != "\x00" || string(r.RangeEnd) != "\x00" {
+			t.Errorf("get of everything asked for %v", r)
+		}
+	})
 }
 
 // A member that was started a moment ago is not ready yet.
 func TestPutWaitsForAMember(t *testing.T) {
-	k, e := servingKV(t)
-	k.err, k.errUntil = status.Error(codes.Unavailable, "muster: this node is in no cluster yet"), 3
-	if code, out, stderr := runMuster(nil, "put", "k", "v", "--endpoint", e); code != exit.OK || k.puts != 4 {
-		t.Errorf("exit %d after %d puts: %s%s", code, k.puts, out, stderr)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		k, e := servingKV(t)
+		k.err, k.errUntil = status.Error(codes.Unavailable, "muster: this node is in no cluster yet"), 3
+		if code, out, stderr := runCommand(t, nil, "put", "k", "v", "--endpoint", e); code != exit.OK || k.puts != 4 {
+			t.Errorf("exit %d after %d puts: %s%s", code, k.puts, out, stderr)
+		}
+	})
 }
 
 func TestFailedWritesAreToldApart(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct {
-		err    error
-		code   exit.Code
-		says   string
-		repeat bool // until --timeout ends
-	}{
-		{rpctypes.ErrGRPCTimeout, exit.Unknown, "it is unknown whether", false},
-		{status.Error(codes.Unavailable, "error reading from server: EOF"), exit.Unknown, "it is unknown whether", false},
-		{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), exit.Unknown, "it is unknown whether", false},
-		{status.Error(codes.Internal, "muster: applied, but"), exit.Unknown, "it is unknown whether", false},
-		{rpctypes.ErrGRPCNoLeader, exit.Failed, "no leader", true},
-		{rpctypes.ErrGRPCRequestTooManyRequests, exit.Failed, "too many requests", false},
-		{rpctypes.ErrGRPCRequestTooLarge, exit.Failed, "too large", false},
-		{status.Error(codes.Unavailable, "muster: this node is in no cluster yet: waiting for c"), exit.Failed, "muster: this node is in no cluster yet: waiting for c", true},
-	} {
-		k, e := servingKV(t)
-		k.err = tt.err
-		code, _, stderr := runMuster(nil, "put", "k", "v", "--endpoint", e, "--timeout", "500ms")
-		if code != tt.code || !strings.Contains(stderr, tt.says) || k.puts > 1 != tt.repeat {
-			t.Errorf("%v: exit %d after %d puts, %q; want %d and %q, repeated: %v", tt.err, code, k.puts, stderr, tt.code, tt.says, tt.repeat)
+	bubble.Loopback(t, func(t testing.TB) {
+		for _, tt := range []struct {
+			err    error
+			code   exit.Code
+			says   string
+			repeat bool // until --timeout ends
+		}{
+			{rpctypes.ErrGRPCTimeout, exit.Unknown, "it is unknown whether", false},
+			{status.Error(codes.Unavailable, "error reading from server: EOF"), exit.Unknown, "it is unknown whether", false},
+			{status.Error(codes.DeadlineExceeded, "context deadline exceeded"), exit.Unknown, "it is unknown whether", false},
+			{status.Error(codes.Internal, "muster: applied, but"), exit.Unknown, "it is unknown whether", false},
+			{rpctypes.ErrGRPCNoLeader, exit.Failed, "no leader", true},
+			{rpctypes.ErrGRPCRequestTooManyRequests, exit.Failed, "too many requests", false},
+			{rpctypes.ErrGRPCRequestTooLarge, exit.Failed, "too large", false},
+			{status.Error(codes.Unavailable, "muster: this node is in no cluster yet: waiting for c"), exit.Failed, "muster: this node is in no cluster yet: waiting for c", true},
+		} {
+			k, e := servingKV(t)
+			k.err = tt.err
+			code, _, stderr := runCommand(t, nil, "put", "k", "v", "--endpoint", e, "--timeout", "500ms")
+			if code != tt.code || !strings.Contains(stderr, tt.says) || k.puts > 1 != tt.repeat {
+				t.Errorf("%v: exit %d after %d puts, %q; want %d and %q, repeated: %v", tt.err, code, k.puts, stderr, tt.code, tt.says, tt.repeat)
+			}
+			if code, _, stderr := runCommand(t, nil, "get", "k", "--endpoint", e, "--timeout", "500ms"); code != exit.Failed || strings.Contains(stderr, "muster: muster:") {
+				t.Errorf("%v: get: exit %d, %q", tt.err, code, stderr)
+			}
 		}
-		if code, _, stderr := runMuster(nil, "get", "k", "--endpoint", e, "--timeout", "500ms"); code != exit.Failed || strings.Contains(stderr, "muster: muster:") {
-			t.Errorf("%v: get: exit %d, %q", tt.err, code, stderr)
-		}
-	}
+	})
 }
 
 // TestEndpointsAsWritten: those of etcdctl are URLs.
 func TestEndpointsAsWritten(t *testing.T) {
-	t.Parallel() // it waits for two timeouts
-	for args, says := range map[string]string{
-		"get k --endpoint http://localhost:1/v3":  `endpoint "http://localhost:1/v3" has a path; want host:port alone`,
-		"get k --endpoint http://me:pw@127.0.0.1": "has a user name",
-		"get k --endpoint ::1":                    "an IPv6 address has brackets around it",
-		"get k --endpoint HTTP://LocalHost:1/":    "can't connect to a member at localhost:1",
-	} {
-		if _, _, stderr := runMuster(nil, strings.Fields(args)...); !strings.Contains(stderr, says) {
-			t.Errorf("muster %s: %s; want %s", args, stderr, says)
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		for args, says := range map[string]string{
+			"get k --endpoint http://localhost:1/v3":  `endpoint "http://localhost:1/v3" has a path; want host:port alone`,
+			"get k --endpoint http://me:pw@127.0.0.1": "has a user name",
+			"get k --endpoint ::1":                    "an IPv6 address has brackets around it",
+			"get k --endpoint HTTP://LocalHost:1/":    "can't connect to a member at localhost:1",
+		} {
+			if _, _, stderr := runCommand(t, nil, strings.Fields(args)...); !strings.Contains(stderr, says) {
+				t.Errorf("muster %s: %s; want %s", args, stderr, says)
+			}
 		}
-	}
-	if _, _, stderr := runMuster([]string{"MUSTER_ENDPOINT=127.0.0.1:1, http://127.0.0.1:2/\r"}, "get", "k"); !strings.Contains(stderr, "127.0.0.1:1") || !strings.Contains(stderr, "127.0.0.1:2:") {
-		t.Errorf("two endpoints in a variable: %s", stderr)
-	}
+		if _, _, stderr := runCommand(t, []string{"MUSTER_ENDPOINT=127.0.0.1:1, http://127.0.0.1:2/\r"}, "get", "k"); !strings.Contains(stderr, "127.0.0.1:1") || !strings.Contains(stderr, "127.0.0.1:2:") {
+			t.Errorf("two endpoints in a variable: %s", stderr)
+		}
+	})
 }
 
 // A member may open its port just after the first attempt to connect with gRPC failed,
@@ -393,17 +422,19 @@ func TestPutWaitsForAPortThatOpensLate(t *testing.T) {
 
 func TestPutTimeoutStartsAfterTheValueIsRead(t *testing.T) {
 	t.Parallel()
-	_, e := servingKV(t)
-	const timeout = 3 * time.Second
-	in, w := io.Pipe()
-	go func() {
-		fmt.Fprint(w, "value")
-		time.Sleep(timeout)
-		w.Close()
-	}()
-	var out bytes.Buffer
-	a := &app{in: in, out: &out, err: &out}
-	if code := a.run([]string{"put", "k", "-", "--endpoint", e, "--timeout", timeout.String()}); code != exit.OK {
-		t.Errorf("exit %d: %s", code, &out)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		_, e := servingKV(t)
+		const timeout = 3 * time.Second
+		in, w := io.Pipe()
+		go func() {
+			fmt.Fprint(w, "value")
+			time.Sleep(timeout)
+			w.Close()
+		}()
+		var out bytes.Buffer
+		a := &app{in: in, out: &out, err: &out, network: bubble.Network(t)}
+		if code := a.run([]string{"put", "k", "-", "--endpoint", e, "--timeout", timeout.String()}); code != exit.OK {
+			t.Errorf("exit %d: %s", code, &out)
+		}
+	})
 }

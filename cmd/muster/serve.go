@@ -78,6 +78,9 @@ func (a *app) serve(ctx context.Context, flags *serveflags.Flags, warnings []str
 	if err != nil {
 		return exit.Usagef("%w", err)
 	}
+	if a.network != nil {
+		cfg.Node.Network = a.network
+	}
 	log = log.With("node", cfg.Node.Name)
 	ignoreAuditSignals(cfg.Audit)
 	if a.env["GOMEMLIMIT"] == "" {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,11 +10,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // serving is a `muster serve` in this process.
 type serving struct {
-	t       *testing.T
+	t       testing.TB
 	client  string // address
 	signals chan os.Signal
 	exited  chan struct{}
@@ -21,7 +24,7 @@ type serving struct {
 	stderr  bytes.Buffer // read it after exited is closed
 }
 
-func startServe(t *testing.T, client string, args ...string) *serving {
+func startServe(t testing.TB, client string, args ...string) *serving {
 	t.Helper()
 	s := start(t, append([]string{"serve", "--listen", client}, args...)...)
 	s.client = client
@@ -29,10 +32,11 @@ func startServe(t *testing.T, client string, args ...string) *serving {
 }
 
 // start runs a command until the end of the test.
-func start(t *testing.T, args ...string) *serving {
+func start(t testing.TB, args ...string) *serving {
 	t.Helper()
 	s := &serving{t: t, signals: make(chan os.Signal, 2), exited: make(chan struct{})}
-	a := &app{in: strings.NewReader(""), out: &bytes.Buffer{}, err: &s.stderr, signals: s.signals}
+	a := &app{in: strings.NewReader(""), out: &bytes.Buffer{}, err: &s.stderr, signals: s.signals, network: bubble.Network(t)}
+	a.env = environment(nil)
 	go func() {
 		defer close(s.exited)
 		s.code = a.run(args)
@@ -50,52 +54,53 @@ func (s *serving) wait() exit.Code {
 	select {
 	case <-s.exited:
 		return s.code
-	case <-time.After(30 * time.Second):
+	case <-time.After(eventually.Timeout):
 		s.t.Fatal("serve does not end")
 		return 0
 	}
 }
 
-// eventually runs a client command until its output has what is wanted.
-func eventually(t *testing.T, want string, args ...string) {
+// awaitOutput runs a client command until its output contains want.
+func awaitOutput(t testing.TB, want string, args ...string) {
 	t.Helper()
-	var out, stderr string
-	for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(20 * time.Millisecond) {
-		if _, out, stderr = runMuster(nil, args...); strings.Contains(out, want) {
-			return
+	eventually.NoError(t, fmt.Sprintf("muster %s prints %q", strings.Join(args, " "), want), func() error {
+		if _, out, stderr := runCommand(t, nil, args...); !strings.Contains(out, want) {
+			return fmt.Errorf("it prints %q, %q", out, stderr)
 		}
-	}
-	t.Fatalf("muster %s never said %q; the last was %q, %q", strings.Join(args, " "), want, out, stderr)
+		return nil
+	})
 }
 
 func TestServeStopRestart(t *testing.T) {
-	dir, client, peer := filepath.Join(t.TempDir(), "d"), nobody(t), nobody(t)
-	first := startServe(t, client, "--name", "n1", "--single", "--data-dir", dir, "--peer-listen", peer)
-	eventually(t, "written", "put", "a", "b", "--endpoint", client)
+	bubble.Loopback(t, func(t testing.TB) {
+		dir, client, peer := filepath.Join(t.TempDir(), "d"), nobody(t), nobody(t)
+		first := startServe(t, client, "--name", "n1", "--single", "--data-dir", dir, "--peer-listen", peer)
+		awaitOutput(t, "written", "put", "a", "b", "--endpoint", client)
 
-	code, _, stderr := runMuster(nil, "serve", "--name", "n1", "--data-dir", dir, "--listen", nobody(t), "--peer-listen", nobody(t))
-	if code != exit.Data || !strings.Contains(stderr, dir) {
-		t.Errorf("a second node in the same directory: exit %d, %s", code, stderr)
-	}
-	code, _, stderr = runMuster(nil, "serve", "--name", "n2", "--single", "--data-dir", dir+"2", "--listen", client, "--peer-listen", nobody(t))
-	if code != exit.Failed || !strings.Contains(stderr, client) || !strings.Contains(stderr, "--listen") {
-		t.Errorf("a second node on the same port: exit %d, %s", code, stderr)
-	}
+		code, _, stderr := runCommand(t, nil, "serve", "--name", "n1", "--data-dir", dir, "--listen", nobody(t), "--peer-listen", nobody(t))
+		if code != exit.Data || !strings.Contains(stderr, dir) {
+			t.Errorf("a second node in the same directory: exit %d, %s", code, stderr)
+		}
+		code, _, stderr = runCommand(t, nil, "serve", "--name", "n2", "--single", "--data-dir", dir+"2", "--listen", client, "--peer-listen", nobody(t))
+		if code != exit.Failed || !strings.Contains(stderr, client) || !strings.Contains(stderr, "--listen") {
+			t.Errorf("a second node on the same port: exit %d, %s", code, stderr)
+		}
 
-	first.signals <- os.Interrupt
-	if code := first.wait(); code != exit.OK {
-		t.Fatalf("stopped with exit %d: %s", code, first.stderr.String())
-	}
-	// A directory that is a member's needs neither --single nor --seeds.
-	again := startServe(t, client, "--name", "n1", "--data-dir", dir, "--peer-listen", peer, "--log-format", "json")
-	eventually(t, `"value": "b"`, "get", "a", "--output", "json", "--endpoint", client)
-	if code, _, stderr := runMuster(nil, "leave", "--endpoint", client); code != exit.Failed {
-		t.Errorf("the last member leaves: exit %d, %s", code, stderr)
-	}
-	again.signals <- os.Interrupt
-	if code := again.wait(); code != exit.OK || !strings.HasPrefix(again.stderr.String(), `{"time":`) {
-		t.Errorf("exit %d, %s", code, again.stderr.String())
-	}
+		first.signals <- os.Interrupt
+		if code := first.wait(); code != exit.OK {
+			t.Fatalf("stopped with exit %d: %s", code, first.stderr.String())
+		}
+		// A directory that is a member's needs neither --single nor --seeds.
+		again := startServe(t, client, "--name", "n1", "--data-dir", dir, "--peer-listen", peer, "--log-format", "json")
+		awaitOutput(t, `"value": "b"`, "get", "a", "--output", "json", "--endpoint", client)
+		if code, _, stderr := runCommand(t, nil, "leave", "--endpoint", client); code != exit.Failed {
+			t.Errorf("the last member leaves: exit %d, %s", code, stderr)
+		}
+		again.signals <- os.Interrupt
+		if code := again.wait(); code != exit.OK || !strings.HasPrefix(again.stderr.String(), `{"time":`) {
+			t.Errorf("exit %d, %s", code, again.stderr.String())
+		}
+	})
 }
 
 func TestServeWithoutAWayToACluster(t *testing.T) {
@@ -114,19 +119,21 @@ func TestServeWithoutAWayToACluster(t *testing.T) {
 }
 
 func TestNodeThatLeftEndsWith3AndStaysOut(t *testing.T) {
-	dir, p1 := t.TempDir(), nobody(t)
-	c1, c2 := nobody(t), nobody(t)
-	startServe(t, c1, "--name", "n1", "--single", "--data-dir", filepath.Join(dir, "1"), "--peer-listen", p1)
-	leaver := []string{"--name", "n2", "--join-only", "--seeds", p1, "--data-dir", filepath.Join(dir, "2"), "--peer-listen", nobody(t)}
-	second := startServe(t, c2, leaver...)
-	eventually(t, `"name": "n2"`, "members", "--output", "json", "--endpoint", c1)
-	eventually(t, "has left the cluster", "leave", "--endpoint", c2)
-	if code := second.wait(); code != exit.Removed || !strings.Contains(second.stderr.String(), "with an empty data directory") {
-		t.Errorf("exit %d, %s", code, second.stderr.String())
-	}
-	if code := startServe(t, c2, leaver...).wait(); code != exit.Removed {
-		t.Errorf("started again: exit %d", code)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		dir, p1 := t.TempDir(), nobody(t)
+		c1, c2 := nobody(t), nobody(t)
+		startServe(t, c1, "--name", "n1", "--single", "--data-dir", filepath.Join(dir, "1"), "--peer-listen", p1)
+		leaver := []string{"--name", "n2", "--join-only", "--seeds", p1, "--data-dir", filepath.Join(dir, "2"), "--peer-listen", nobody(t)}
+		second := startServe(t, c2, leaver...)
+		awaitOutput(t, `"name": "n2"`, "members", "--output", "json", "--endpoint", c1)
+		awaitOutput(t, "has left the cluster", "leave", "--endpoint", c2)
+		if code := second.wait(); code != exit.Removed || !strings.Contains(second.stderr.String(), "with an empty data directory") {
+			t.Errorf("exit %d, %s", code, second.stderr.String())
+		}
+		if code := startServe(t, c2, leaver...).wait(); code != exit.Removed {
+			t.Errorf("started again: exit %d", code)
+		}
+	})
 }
 
 func TestDemoComesUpAndComesBack(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/container"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -19,48 +20,50 @@ import (
 // restart with the same flags, and a fourth one can join.
 func TestClusterByEtcdsFlags(t *testing.T) {
 	t.Parallel()
-	dir, ca, peers := t.TempDir(), testcert.New(t, "ca"), testcert.New(t, "peers")
-	const members = 4
-	var client, peer [members]string
-	var list []string
-	for i := range members {
-		client[i], peer[i] = nobody(t), nobody(t)
-		list = append(list, fmt.Sprintf("m%d=https://%s", i, peer[i]))
-	}
-	member := func(i int, more ...string) *serving {
-		own, pair := ca.Issue("own", -time.Hour, time.Hour), peers.Issue("peer", -time.Hour, time.Hour)
-		return start(t, append([]string{
-			"serve", "--etcd-flags",
-			"--name", fmt.Sprint("m", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)),
-			"--listen-client-urls", "https://" + client[i], "--advertise-client-urls=https://" + client[i],
-			"--listen-peer-urls=https://" + peer[i], "--initial-advertise-peer-urls=https://" + peer[i],
-			"--cert-file", own.Cert, "--key-file", own.Key, "--trusted-ca-file", ca.File, "--client-cert-auth=true",
-			"--peer-cert-file", pair.Cert, "--peer-key-file", pair.Key, "--peer-trusted-ca-file", peers.File, "--peer-client-cert-auth",
-			"--snapshot-count=10000", "--initial-cluster-token=t",
-		}, more...)...)
-	}
-	founders := "--initial-cluster=" + strings.Join(list[:3], ",")
-	first := member(0, founders)
-	member(1, founders)
-	member(2, founders)
-	app := ca.Issue("app", -time.Hour, time.Hour)
-	ask := func(i int, args ...string) []string {
-		return append(args, "--endpoint", client[i], "--cacert", ca.File, "--cert", app.Cert, "--key", app.Key)
-	}
-	eventually(t, "written", ask(0, "put", "a", "b")...)
-	first.signals <- os.Interrupt
-	if code := first.wait(); code != exit.OK || !strings.Contains(first.stderr.String(), "no effect: --peer-client-cert-auth --snapshot-count") {
-		t.Fatalf("exit %d, %s", code, first.stderr.String())
-	}
-	member(0, founders)
-	eventually(t, "b", ask(0, "get", "a")...)
-	eventually(t, peer[3], ask(0, "approve", peer[3])...)
-	fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
-	eventually(t, "b", ask(3, "get", "a")...)
-	fourth.signals <- os.Interrupt
-	if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "never founds one") {
-		t.Fatalf("exit %d, %s", code, fourth.stderr.String())
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		dir, ca, peers := t.TempDir(), testcert.New(t, "ca"), testcert.New(t, "peers")
+		const members = 4
+		var client, peer [members]string
+		var list []string
+		for i := range members {
+			client[i], peer[i] = nobody(t), nobody(t)
+			list = append(list, fmt.Sprintf("m%d=https://%s", i, peer[i]))
+		}
+		member := func(i int, more ...string) *serving {
+			own, pair := ca.Issue("own", -time.Hour, time.Hour), peers.Issue("peer", -time.Hour, time.Hour)
+			return start(t, append([]string{
+				"serve", "--etcd-flags",
+				"--name", fmt.Sprint("m", i), "--data-dir", filepath.Join(dir, fmt.Sprint(i)),
+				"--listen-client-urls", "https://" + client[i], "--advertise-client-urls=https://" + client[i],
+				"--listen-peer-urls=https://" + peer[i], "--initial-advertise-peer-urls=https://" + peer[i],
+				"--cert-file", own.Cert, "--key-file", own.Key, "--trusted-ca-file", ca.File, "--client-cert-auth=true",
+				"--peer-cert-file", pair.Cert, "--peer-key-file", pair.Key, "--peer-trusted-ca-file", peers.File, "--peer-client-cert-auth",
+				"--snapshot-count=10000", "--initial-cluster-token=t",
+			}, more...)...)
+		}
+		founders := "--initial-cluster=" + strings.Join(list[:3], ",")
+		first := member(0, founders)
+		member(1, founders)
+		member(2, founders)
+		app := ca.Issue("app", -time.Hour, time.Hour)
+		ask := func(i int, args ...string) []string {
+			return append(args, "--endpoint", client[i], "--cacert", ca.File, "--cert", app.Cert, "--key", app.Key)
+		}
+		awaitOutput(t, "written", ask(0, "put", "a", "b")...)
+		first.signals <- os.Interrupt
+		if code := first.wait(); code != exit.OK || !strings.Contains(first.stderr.String(), "no effect: --peer-client-cert-auth --snapshot-count") {
+			t.Fatalf("exit %d, %s", code, first.stderr.String())
+		}
+		member(0, founders)
+		awaitOutput(t, "b", ask(0, "get", "a")...)
+		awaitOutput(t, peer[3], ask(0, "approve", peer[3])...)
+		fourth := member(3, "--initial-cluster="+strings.Join(list, ","), "--initial-cluster-state=existing")
+		awaitOutput(t, "b", ask(3, "get", "a")...)
+		fourth.signals <- os.Interrupt
+		if code := fourth.wait(); code != exit.OK || !strings.Contains(fourth.stderr.String(), "never founds one") {
+			t.Fatalf("exit %d, %s", code, fourth.stderr.String())
+		}
+	})
 }
 
 func TestEtcdHelpAndVersion(t *testing.T) {

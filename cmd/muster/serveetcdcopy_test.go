@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
 // memberOrigins are the ways in which a data directory gets its subdirectory member.
@@ -24,7 +25,7 @@ var memberOrigins = map[string]func(m *etcdMember){
 	},
 }
 
-func emptySnapshot(t *testing.T) string {
+func emptySnapshot(t testing.TB) string {
 	m, file := newEtcdMember(t, "a"), filepath.Join(t.TempDir(), "empty.db")
 	m.start()
 	m.await("saved", "snapshot", "save", file)
@@ -99,53 +100,57 @@ func TestStartOnMemberAloneIsRefused(t *testing.T) {
 	for name, origin := range memberOrigins {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			old := newEtcdMember(t, "a")
-			origin(old)
-			old.serveAlone()
-			old.expectExists(true)
-			for _, transfer := range []string{"cp -r", "cp -a", "mv"} {
-				m := newEtcdMember(t, "a")
-				m.shell(transfer + " " + old.path("member") + " .")
-				m.startPlain()
-				m.refusal(missingHere)
-				m.start("--force-new-cluster")
-				message := m.refusal(missingHere)
-				if _, err := os.Stat(m.path(forcedFile)); err == nil {
-					t.Error("the refused start has used up --force-new-cluster")
+			bubble.Loopback(t, func(t testing.TB) {
+				old := newEtcdMember(t, "a")
+				origin(old)
+				old.serveAlone()
+				old.expectExists(true)
+				for _, transfer := range []string{"cp -r", "cp -a", "mv"} {
+					m := newEtcdMember(t, "a")
+					m.shell(transfer + " " + old.path("member") + " .")
+					m.startPlain()
+					m.refusal(missingHere)
+					m.start("--force-new-cluster")
+					message := m.refusal(missingHere)
+					if _, err := os.Stat(m.path(forcedFile)); err == nil {
+						t.Error("the refused start has used up --force-new-cluster")
+					}
+					m.follow(message, "cp -a")
+					m.expectData()
 				}
-				m.follow(message, "cp -a")
-				m.expectData()
-			}
+			})
 		})
 	}
 }
 
 func TestWaysOutOfMemberAlone(t *testing.T) {
 	t.Parallel()
-	file := emptySnapshot(t)
-	for _, name := range []string{"created", "imported"} {
-		old := newEtcdMember(t, "a")
-		memberOrigins[name](old)
-		old.serveAlone()
-		ways := []func(m *etcdMember, message string){
-			func(m *etcdMember, message string) { m.follow(message, "rm -rf") },
-			func(m *etcdMember, _ string) { m.restoreSnapshot(file) },
+	bubble.Loopback(t, func(t testing.TB) {
+		file := emptySnapshot(t)
+		for _, name := range []string{"created", "imported"} {
+			old := newEtcdMember(t, "a")
+			memberOrigins[name](old)
+			old.serveAlone()
+			ways := []func(m *etcdMember, message string){
+				func(m *etcdMember, message string) { m.follow(message, "rm -rf") },
+				func(m *etcdMember, _ string) { m.restoreSnapshot(file) },
+			}
+			if name == "imported" {
+				ways = append(ways, func(m *etcdMember, message string) { m.follow(message, "rm -f") })
+			}
+			for _, way := range ways {
+				m := newEtcdMember(t, "a")
+				m.shell("cp -r " + old.path("member") + " .")
+				m.start()
+				way(m, m.refusal(missingHere))
+				m.expectEmpty()
+			}
+			want := map[string]string{"created": "has no data of etcd", "imported": "lack the writes"}[name]
+			if _, _, stderr := runCommand(t, nil, "restore", old.dir, "--data-dir", t.TempDir()); !strings.Contains(stderr, want) {
+				t.Errorf("the import of a directory that was %s doesn't say %q: %s", name, want, stderr)
+			}
 		}
-		if name == "imported" {
-			ways = append(ways, func(m *etcdMember, message string) { m.follow(message, "rm -f") })
-		}
-		for _, way := range ways {
-			m := newEtcdMember(t, "a")
-			m.shell("cp -r " + old.path("member") + " .")
-			m.start()
-			way(m, m.refusal(missingHere))
-			m.expectEmpty()
-		}
-		want := map[string]string{"created": "has no data of etcd", "imported": "lack the writes"}[name]
-		if _, _, stderr := runMuster(nil, "restore", old.dir, "--data-dir", t.TempDir()); !strings.Contains(stderr, want) {
-			t.Errorf("the import of a directory that was %s doesn't say %q: %s", name, want, stderr)
-		}
-	}
+	})
 }
 
 // The data beside the subdirectory is then not the data that the operator meant to put there.
@@ -162,19 +167,21 @@ func TestCopyOverAMemberIsRefused(t *testing.T) {
 		} {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				t.Parallel()
-				m, other := newEtcdMember(t, "a"), newEtcdMember(t, "a")
-				other.dir = m.path("other")
-				memberOrigins[name](m)
-				memberOrigins[name](other)
-				other.serveAlone()
-				m.expectEmpty()
-				m.shell("cp -r member earlier")
-				m.serveAlone()
-				m.shell(line)
-				m.start()
-				m.follow(m.refusal(c.cause), c.advice)
-				m.expectData()
-				m.expectExists(true)
+				bubble.Loopback(t, func(t testing.TB) {
+					m, other := newEtcdMember(t, "a"), newEtcdMember(t, "a")
+					other.dir = m.path("other")
+					memberOrigins[name](m)
+					memberOrigins[name](other)
+					other.serveAlone()
+					m.expectEmpty()
+					m.shell("cp -r member earlier")
+					m.serveAlone()
+					m.shell(line)
+					m.start()
+					m.follow(m.refusal(c.cause), c.advice)
+					m.expectData()
+					m.expectExists(true)
+				})
 			})
 		}
 	}
@@ -182,51 +189,55 @@ func TestCopyOverAMemberIsRefused(t *testing.T) {
 
 func TestInstallersSeeWhetherAMemberExists(t *testing.T) {
 	t.Parallel()
-	m := newEtcdMember(t, "a")
-	waitForOthers := func() {
-		m.start("--initial-cluster", "a=http://"+m.peer+",b=http://"+nobody(t))
-		m.await("stage", "why", "--output=json")
-		m.stop()
-	}
-	waitForOthers()
-	waitForOthers()
-	m.expectExists(false)
+	bubble.Loopback(t, func(t testing.TB) {
+		m := newEtcdMember(t, "a")
+		waitForOthers := func() {
+			m.start("--initial-cluster", "a=http://"+m.peer+",b=http://"+nobody(t))
+			m.await("stage", "why", "--output=json")
+			m.stop()
+		}
+		waitForOthers()
+		waitForOthers()
+		m.expectExists(false)
 
-	m.shell("rm -r member")
-	m.serveAlone()
-	m.expectExists(true)
-	m.shell("rm -r member/snap") // this is no wipe
-	m.expectData()
-	m.expectExists(true)
+		m.shell("rm -r member")
+		m.serveAlone()
+		m.expectExists(true)
+		m.shell("rm -r member/snap") // this is no wipe
+		m.expectData()
+		m.expectExists(true)
 
-	m.shell("rm -r member")
-	waitForOthers()
-	m.expectExists(false)
+		m.shell("rm -r member")
+		waitForOthers()
+		m.expectExists(false)
 
-	m.shell("rm -r member")
-	m.restoreSnapshot(emptySnapshot(t))
-	m.expectExists(true)
+		m.shell("rm -r member")
+		m.restoreSnapshot(emptySnapshot(t))
+		m.expectExists(true)
+	})
 }
 
 // A crash must not leave files that the next start takes for a copy.
 func TestStartAfterACrashWhileMemberWasWritten(t *testing.T) {
 	t.Parallel()
-	m := newEtcdMember(t, "a")
-	editRecord := func(edit func(record map[string]any)) {
-		var record map[string]any
-		b, err := os.ReadFile(m.path("etcd-member.json"))
-		m.check(err, json.Unmarshal(b, &record))
-		edit(record)
-		b, err = json.Marshal(record)
-		m.check(err, os.WriteFile(m.path("etcd-member.json"), b, 0o600))
-	}
-	// The placeholder was written, but the record doesn't describe it yet.
-	m.shell(`mkdir member && touch member/muster.txt && echo '{"created":"2026-01-01T00:00:00Z"}' > etcd-member.json`)
-	m.serveAlone()
-	// The stub was written, but the record doesn't describe it yet.
-	editRecord(func(record map[string]any) { record["member"] = map[string]any{"content": "placeholder"} })
-	m.expectData()
-	// The record lists the next mark, which was not written.
-	editRecord(func(record map[string]any) { record["marks"] = append(record["marks"].([]any), "next") })
-	m.expectData()
+	bubble.Loopback(t, func(t testing.TB) {
+		m := newEtcdMember(t, "a")
+		editRecord := func(edit func(record map[string]any)) {
+			var record map[string]any
+			b, err := os.ReadFile(m.path("etcd-member.json"))
+			m.check(err, json.Unmarshal(b, &record))
+			edit(record)
+			b, err = json.Marshal(record)
+			m.check(err, os.WriteFile(m.path("etcd-member.json"), b, 0o600))
+		}
+		// The placeholder was written, but the record doesn't describe it yet.
+		m.shell(`mkdir member && touch member/muster.txt && echo '{"created":"2026-01-01T00:00:00Z"}' > etcd-member.json`)
+		m.serveAlone()
+		// The stub was written, but the record doesn't describe it yet.
+		editRecord(func(record map[string]any) { record["member"] = map[string]any{"content": "placeholder"} })
+		m.expectData()
+		// The record lists the next mark, which was not written.
+		editRecord(func(record map[string]any) { record["marks"] = append(record["marks"].([]any), "next") })
+		m.expectData()
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
 // test/etcd/procedures has the tests with directories of a real etcd. These tests need states that
@@ -28,12 +30,12 @@ func init() { wal.SegmentSizeBytes = 4096 }
 
 // etcdMember is a member that is started with etcd's flags.
 type etcdMember struct {
-	t                       *testing.T
+	t                       testing.TB
 	name, dir, client, peer string
 	running                 *serving
 }
 
-func newEtcdMember(t *testing.T, name string) *etcdMember {
+func newEtcdMember(t testing.TB, name string) *etcdMember {
 	return &etcdMember{t: t, name: name, dir: t.TempDir(), client: nobody(t), peer: nobody(t)}
 }
 
@@ -62,7 +64,7 @@ func (m *etcdMember) stop() {
 // await runs a command against the member until its output contains want.
 func (m *etcdMember) await(want string, args ...string) {
 	m.t.Helper()
-	eventually(m.t, want, append(args, "--endpoint", m.client)...)
+	awaitOutput(m.t, want, append(args, "--endpoint", m.client)...)
 }
 
 // serveAlone starts the member, writes a key, and stops the member.
@@ -78,7 +80,7 @@ func (m *etcdMember) expectEmpty(flags ...string) {
 	m.t.Helper()
 	m.start(flags...)
 	m.await("written", "put", "other", "value")
-	if _, out, _ := runMuster(nil, "get", "key", "--endpoint", m.client); strings.Contains(out, "value") {
+	if _, out, _ := runCommand(m.t, nil, "get", "key", "--endpoint", m.client); strings.Contains(out, "value") {
 		m.t.Errorf("the member still has its previous data: %s", out)
 	}
 	m.stop()
@@ -117,7 +119,7 @@ func (m *etcdMember) restore() {
 }
 
 // etcdCluster returns three members that have founded a cluster, written a key, and stopped.
-func etcdCluster(t *testing.T) (all []*etcdMember) {
+func etcdCluster(t testing.TB) (all []*etcdMember) {
 	var list []string
 	for _, name := range []string{"a", "b", "c"} {
 		m := newEtcdMember(t, name)
@@ -145,35 +147,39 @@ func TestRestoredFilesReplaceADamagedMember(t *testing.T) {
 	for lost, flags := range map[string][]string{"identity": nil, "state": nil, "log": {"--force-new-cluster"}} {
 		t.Run(lost, func(t *testing.T) {
 			t.Parallel()
-			m := newEtcdMember(t, "a")
-			m.serveAlone()
-			m.check(os.RemoveAll(m.path(lost)))
-			m.restore()
-			m.expectEmpty(flags...)
-			_, err := os.Stat(filepath.Join(m.retired(), "machine"))
-			m.check(err)
+			bubble.Loopback(t, func(t testing.TB) {
+				m := newEtcdMember(t, "a")
+				m.serveAlone()
+				m.check(os.RemoveAll(m.path(lost)))
+				m.restore()
+				m.expectEmpty(flags...)
+				_, err := os.Stat(filepath.Join(m.retired(), "machine"))
+				m.check(err)
+			})
 		})
 	}
 }
 
 func TestImportIsRepeatedAfterACrashWhileFilesWereMoved(t *testing.T) {
 	t.Parallel()
-	m := newEtcdMember(t, "a")
-	m.restore()
-	m.serveAlone()
-	record, err := os.ReadFile(m.path("etcd-member.json"))
-	m.check(err, os.Mkdir(m.path("retiring"), 0o700))
-	record = append([]byte(`{"importing":true,"retiring":"muster-before-crash",`), record[1:]...)
-	m.check(os.WriteFile(m.path("etcd-member.json"), record, 0o600))
-	for _, name := range []string{"identity", "state", "log"} {
-		m.check(os.Rename(m.path(name), m.path("retiring/"+name)))
-	}
-	if code, _, stderr := runMuster(nil, "restore", m.dir, "--data-dir", m.dir, "--name", m.name); code != exit.OK {
-		t.Fatalf("exit %d, %s", code, stderr)
-	}
-	m.expectEmpty()
-	_, err = muster.Inspect(m.retired())
-	m.check(err)
+	bubble.Loopback(t, func(t testing.TB) {
+		m := newEtcdMember(t, "a")
+		m.restore()
+		m.serveAlone()
+		record, err := os.ReadFile(m.path("etcd-member.json"))
+		m.check(err, os.Mkdir(m.path("retiring"), 0o700))
+		record = append([]byte(`{"importing":true,"retiring":"muster-before-crash",`), record[1:]...)
+		m.check(os.WriteFile(m.path("etcd-member.json"), record, 0o600))
+		for _, name := range []string{"identity", "state", "log"} {
+			m.check(os.Rename(m.path(name), m.path("retiring/"+name)))
+		}
+		if code, _, stderr := runCommand(t, nil, "restore", m.dir, "--data-dir", m.dir, "--name", m.name); code != exit.OK {
+			t.Fatalf("exit %d, %s", code, stderr)
+		}
+		m.expectEmpty()
+		_, err = muster.Inspect(m.retired())
+		m.check(err)
+	})
 }
 
 // Scripts for etcd move the subdirectory member away before they restore a snapshot, and move it back
@@ -183,88 +189,95 @@ func TestRestoreAfterMemberWasMovedAway(t *testing.T) {
 	for name, imported := range map[string]bool{"placeholder": false, "imported": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := newEtcdMember(t, "a")
-			if imported {
-				m.restore()
-			}
-			file := filepath.Join(t.TempDir(), "empty.db")
-			m.start()
-			m.await("written", "put", "other", "value")
-			m.await("saved", "snapshot", "save", file)
-			m.await("written", "put", "key", "value")
-			m.stop()
-			restore := func(file string, want exit.Code) {
-				t.Helper()
-				if code, _, stderr := runMuster(nil, "snapshot", "restore", file, "--data-dir", m.dir, "--name", m.name); code != want {
-					t.Fatalf("exit %d, want %d: %s", code, want, stderr)
+			bubble.Loopback(t, func(t testing.TB) {
+				m := newEtcdMember(t, "a")
+				if imported {
+					m.restore()
 				}
-			}
-			restore(file, exit.Data)
-			m.check(os.Rename(m.path("member"), m.path("member.bak")))
-			restore(m.path("identity"), exit.Failed) // not a snapshot
-			_, err := muster.Inspect(m.dir)
-			m.check(err)
-			restore(file, exit.OK)
-			earlier := m.retired()
-			m.check(os.RemoveAll(m.path("member"))) // the script is run again
-			restore(file, exit.OK)
-			m.expectEmpty()
+				file := filepath.Join(t.TempDir(), "empty.db")
+				m.start()
+				m.await("written", "put", "other", "value")
+				m.await("saved", "snapshot", "save", file)
+				m.await("written", "put", "key", "value")
+				m.stop()
+				restore := func(file string, want exit.Code) {
+					t.Helper()
+					time.Sleep(time.Second) // the directory for the previous data is named after the time
+					if code, _, stderr := runCommand(t, nil, "snapshot", "restore", file, "--data-dir", m.dir, "--name", m.name); code != want {
+						t.Fatalf("exit %d, want %d: %s", code, want, stderr)
+					}
+				}
+				restore(file, exit.Data)
+				m.check(os.Rename(m.path("member"), m.path("member.bak")))
+				restore(m.path("identity"), exit.Failed) // not a snapshot
+				_, err := muster.Inspect(m.dir)
+				m.check(err)
+				restore(file, exit.OK)
+				earlier := m.retired()
+				m.check(os.RemoveAll(m.path("member"))) // the script is run again
+				restore(file, exit.OK)
+				m.expectEmpty()
 
-			m.check(os.RemoveAll(m.path("member")), os.Rename(m.path("member.bak"), m.path("member")))
-			m.start()
-			if code := m.running.wait(); code != exit.Data || !strings.Contains(m.running.stderr.String(), "--data-dir "+earlier) {
-				t.Fatalf("after member was put back: exit %d, %s", code, &m.running.stderr)
-			}
-			m.start("--data-dir", earlier)
-			m.await("value", "get", "key")
-			m.stop()
+				m.check(os.RemoveAll(m.path("member")), os.Rename(m.path("member.bak"), m.path("member")))
+				m.start()
+				if code := m.running.wait(); code != exit.Data || !strings.Contains(m.running.stderr.String(), "--data-dir "+earlier) {
+					t.Fatalf("after member was put back: exit %d, %s", code, &m.running.stderr)
+				}
+				m.start("--data-dir", earlier)
+				m.await("value", "get", "key")
+				m.stop()
+			})
 		})
 	}
 }
 
 func TestForceNewClusterGuards(t *testing.T) {
 	t.Parallel()
-	const force = "--force-new-cluster"
-	all := etcdCluster(t)
-	a, b, c := all[0], all[1], all[2]
-	expectUnchanged := func(dir string) {
-		t.Helper()
-		if stored, err := muster.Inspect(dir); err != nil || stored.Generation != 0 {
-			t.Errorf("%s was re-formed: generation %d, %v", stored.Name, stored.Generation, err)
+	bubble.Loopback(t, func(t testing.TB) {
+		const force = "--force-new-cluster"
+		all := etcdCluster(t)
+		a, b, c := all[0], all[1], all[2]
+		expectUnchanged := func(dir string) {
+			t.Helper()
+			if stored, err := muster.Inspect(dir); err != nil || stored.Generation != 0 {
+				t.Errorf("%s was re-formed: generation %d, %v", stored.Name, stored.Generation, err)
+			}
 		}
-	}
 
-	// The directory is that of another member.
-	a.start(force, "--name=b")
-	if code := a.running.wait(); code != exit.Data {
-		t.Errorf("under another name: exit %d, %s", code, &a.running.stderr)
-	}
-	expectUnchanged(a.dir)
+		// The directory is that of another member.
+		a.start(force, "--name=b")
+		if code := a.running.wait(); code != exit.Data {
+			t.Errorf("under another name: exit %d, %s", code, &a.running.stderr)
+		}
+		expectUnchanged(a.dir)
 
-	// All members get the flag from a shared configuration, and are started one after another.
-	a.start(force)
-	a.await("value", "get", "key")
-	b.start(force)
-	if code := b.running.wait(); code != exit.Usage || !strings.Contains(b.running.stderr.String(), "a runs without this member") {
-		t.Errorf("beside a re-formed member: exit %d, %s", code, &b.running.stderr)
-	}
-	expectUnchanged(b.dir)
+		// All members get the flag from a shared configuration, and are started one after another.
+		a.start(force)
+		a.await("value", "get", "key")
+		b.start(force)
+		if code := b.running.wait(); code != exit.Usage || !strings.Contains(b.running.stderr.String(), "a runs without this member") {
+			t.Errorf("beside a re-formed member: exit %d, %s", code, &b.running.stderr)
+		}
+		expectUnchanged(b.dir)
 
-	// The flag concerns the restored data, not the data that it replaces.
-	c.restore()
-	c.expectEmpty(force)
-	expectUnchanged(c.retired())
+		// The flag concerns the restored data, not the data that it replaces.
+		c.restore()
+		c.expectEmpty(force)
+		expectUnchanged(c.retired())
+	})
 }
 
 // A start reads the stored names with Inspect, and must not warn of a crash because of that.
 func TestInspectLeavesNoIncompleteRecord(t *testing.T) {
 	t.Parallel()
-	m := newEtcdMember(t, "a")
-	m.serveAlone()
-	_, err := muster.Inspect(m.dir)
-	m.check(err)
-	m.serveAlone()
-	if log := m.running.stderr.String(); strings.Contains(log, "incomplete") {
-		t.Error(log)
-	}
+	bubble.Loopback(t, func(t testing.TB) {
+		m := newEtcdMember(t, "a")
+		m.serveAlone()
+		_, err := muster.Inspect(m.dir)
+		m.check(err)
+		m.serveAlone()
+		if log := m.running.stderr.String(); strings.Contains(log, "incomplete") {
+			t.Error(log)
+		}
+	})
 }

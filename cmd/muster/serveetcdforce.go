@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -20,6 +19,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/etcddata"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
@@ -133,7 +133,8 @@ func memberNames(ctx context.Context, addr string) (names []string) {
 	if err != nil {
 		return nil
 	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req) // without a proxy or redirects
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: address.NetworkOf(ctx).Dial}
+	resp, err := transport.RoundTrip(req) // without a proxy or redirects
 	if err != nil {
 		return nil
 	}
@@ -152,7 +153,9 @@ func memberNames(ctx context.Context, addr string) (names []string) {
 // because a proxy may accept it. A node responds to plain HTTP even if it uses TLS, with a refusal.
 func peerPortResponds(ctx context.Context, addr string) bool {
 	const proxyError = "HTTP/1.1 5"
-	conn, err := (&net.Dialer{Timeout: peerProbeTimeout}).DialContext(ctx, "tcp", addr)
+	ctx, cancel := context.WithTimeout(ctx, peerProbeTimeout)
+	defer cancel()
+	conn, err := address.Dial(ctx, "tcp", addr)
 	if err != nil {
 		return false
 	}

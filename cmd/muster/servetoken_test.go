@@ -13,7 +13,7 @@ import (
 )
 
 // fileWith returns the name of a new file.
-func fileWith(t *testing.T, content string) string {
+func fileWith(t testing.TB, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {

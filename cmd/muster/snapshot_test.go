@@ -9,26 +9,27 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
+	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/server"
 )
 
 // alone is a cluster of one on a directory, and where it serves.
-func alone(t *testing.T, name, dir string) (addr string, stop func()) {
+func alone(t testing.TB, name, dir string) (addr string, stop func()) {
 	t.Helper()
 	s, err := server.Start(t.Context(), server.Config{
 		Listen: "127.0.0.1:0",
-		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true},
+		Node:   muster.Config{Name: name, DataDir: dir, PeerListen: "127.0.0.1:0", Single: true, Network: bubble.Network(t)},
 		Auth:   server.Auth{BcryptCost: 4}, // under the race detector, the default takes seconds for each password
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), eventually.Timeout)
 	defer cancel()
 	if err := s.Ready(ctx); err != nil {
 		t.Fatal(err)
@@ -50,49 +51,51 @@ func alone(t *testing.T, name, dir string) (addr string, stop func()) {
 // that fail leave no files behind.
 func TestSnapshotAndRestore(t *testing.T) {
 	t.Parallel()
-	tmp := t.TempDir()
-	file := filepath.Join(tmp, "backup")
-	try := func(want exit.Code, says, line string) string {
-		t.Helper()
-		code, out, errs := runMuster(nil, strings.Fields(line)...)
-		if code != want || !strings.Contains(out+errs, says) {
-			t.Errorf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
+	bubble.Loopback(t, func(t testing.TB) {
+		tmp := t.TempDir()
+		file := filepath.Join(tmp, "backup")
+		try := func(want exit.Code, says, line string) string {
+			t.Helper()
+			code, out, errs := runCommand(t, nil, strings.Fields(line)...)
+			if code != want || !strings.Contains(out+errs, says) {
+				t.Errorf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
+			}
+			return out
 		}
-		return out
-	}
-	addr, stop := alone(t, "n1", filepath.Join(tmp, "n1"))
-	try(exit.OK, "", "put a 1 --endpoint "+addr)
-	try(exit.OK, "", "put a 2 --endpoint "+addr)
-	try(exit.OK, "checksum verified", "snapshot save "+file+" --endpoint "+addr)
-	try(exit.Usage, "exists already", "snapshot save "+file+" --endpoint "+addr)
-	try(exit.Failed, "can't connect to a member", "snapshot save "+file+"2 --endpoint "+nobody(t))
-	if left, err := filepath.Glob(file + "2*"); err != nil || len(left) != 0 {
-		t.Errorf("a snapshot that could not be saved left %v, %v", left, err)
-	}
-	try(exit.OK, "", "put b 3 --endpoint "+addr) // is not in it
-	stop()
+		addr, stop := alone(t, "n1", filepath.Join(tmp, "n1"))
+		try(exit.OK, "", "put a 1 --endpoint "+addr)
+		try(exit.OK, "", "put a 2 --endpoint "+addr)
+		try(exit.OK, "checksum verified", "snapshot save "+file+" --endpoint "+addr)
+		try(exit.Usage, "exists already", "snapshot save "+file+" --endpoint "+addr)
+		try(exit.Failed, "can't connect to a member", "snapshot save "+file+"2 --endpoint "+nobody(t))
+		if left, err := filepath.Glob(file + "2*"); err != nil || len(left) != 0 {
+			t.Errorf("a snapshot that could not be saved left %v, %v", left, err)
+		}
+		try(exit.OK, "", "put b 3 --endpoint "+addr) // is not in it
+		stop()
 
-	try(exit.OK, "REVISION", "snapshot status "+file)
-	var st server.SnapshotStatus
-	if err := json.Unmarshal([]byte(try(exit.OK, "", "snapshot status -o json "+file)), &st); err != nil || st.Revision != 3 || st.Keys != 1 || st.Versions != 2 {
-		t.Errorf("%+v, %v", st, err)
-	}
-	r1 := filepath.Join(tmp, "r1")
-	try(exit.Usage, `no member named "c"`, "restore "+file+" --data-dir "+r1+" --name c --initial-cluster a=http://a:1,b=http://b:1")
-	try(exit.Usage, "can't decrease", "restore "+file+" --data-dir "+r1+" --bump-revision -1")
-	try(exit.Failed, "no such file", "restore "+file+"9 --data-dir "+r1)
-	damagedFile(t, file, file+"3")
-	try(exit.Failed, "damaged backup", "snapshot status "+file+"3")
-	try(exit.Failed, "damaged backup", "restore "+file+"3 --data-dir "+r1)
-	try(exit.OK, "add --token-file FILE", "restore "+file+" --data-dir "+r1+" --name r1")
-	try(exit.Data, "not empty", "restore "+file+" --data-dir "+r1+" --name r1")
+		try(exit.OK, "REVISION", "snapshot status "+file)
+		var st server.SnapshotStatus
+		if err := json.Unmarshal([]byte(try(exit.OK, "", "snapshot status -o json "+file)), &st); err != nil || st.Revision != 3 || st.Keys != 1 || st.Versions != 2 {
+			t.Errorf("%+v, %v", st, err)
+		}
+		r1 := filepath.Join(tmp, "r1")
+		try(exit.Usage, `no member named "c"`, "restore "+file+" --data-dir "+r1+" --name c --initial-cluster a=http://a:1,b=http://b:1")
+		try(exit.Usage, "can't decrease", "restore "+file+" --data-dir "+r1+" --bump-revision -1")
+		try(exit.Failed, "no such file", "restore "+file+"9 --data-dir "+r1)
+		damagedFile(t, file, file+"3")
+		try(exit.Failed, "damaged backup", "snapshot status "+file+"3")
+		try(exit.Failed, "damaged backup", "restore "+file+"3 --data-dir "+r1)
+		try(exit.OK, "add --token-file FILE", "restore "+file+" --data-dir "+r1+" --name r1")
+		try(exit.Data, "not empty", "restore "+file+" --data-dir "+r1+" --name r1")
 
-	addr, _ = alone(t, "r1", r1)
-	try(exit.OK, `"value": "2"`, "get a --output json --endpoint "+addr)
-	try(exit.OK, `"revision": 4`, "put b 1 --output json --endpoint "+addr)
+		addr, _ = alone(t, "r1", r1)
+		try(exit.OK, `"value": "2"`, "get a --output json --endpoint "+addr)
+		try(exit.OK, `"revision": 4`, "put b 1 --output json --endpoint "+addr)
+	})
 }
 
-func damagedFile(t *testing.T, from, to string) {
+func damagedFile(t testing.TB, from, to string) {
 	t.Helper()
 	b, err := os.ReadFile(from)
 	if err != nil {
@@ -106,45 +109,48 @@ func damagedFile(t *testing.T, from, to string) {
 
 func TestSnapshotFormatsAndPipes(t *testing.T) {
 	t.Parallel()
-	tmp := t.TempDir()
-	addr, _ := alone(t, "n1", filepath.Join(tmp, "n1"))
-	env := map[string]string{"ETCDCTL_COMMAND_TIMEOUT": "1m"}
-	run := func(stdin string, args ...string) string {
-		t.Helper()
-		var out, stderr strings.Builder
-		if code := (&app{in: strings.NewReader(stdin), out: &out, err: &stderr, env: env}).run(args); code != exit.OK {
-			t.Fatalf("muster %s: exit %d, %s", args, code, &stderr)
+	bubble.Loopback(t, func(t testing.TB) {
+		tmp := t.TempDir()
+		addr, _ := alone(t, "n1", filepath.Join(tmp, "n1"))
+		env := map[string]string{"ETCDCTL_COMMAND_TIMEOUT": "1m"}
+		run := func(stdin string, args ...string) string {
+			t.Helper()
+			var out, stderr strings.Builder
+			a := &app{in: strings.NewReader(stdin), out: &out, err: &stderr, env: env, network: bubble.Network(t)}
+			if code := a.run(args); code != exit.OK {
+				t.Fatalf("muster %s: exit %d, %s", args, code, &stderr)
+			}
+			return out.String()
 		}
-		return out.String()
-	}
-	run("", "put", "a", "1", "--endpoint", addr)
-	plain := run("", "snapshot", "save", "-", "--endpoint", addr)
-	want := run(plain, "snapshot", "status", "-", "-w", "json")
-	if !strings.Contains(want, fmt.Sprintf(`"revision":2,"totalKey":1,"totalSize":%d}`, len(plain))) {
-		t.Errorf("status of a snapshot of %d bytes: %s", len(plain), want)
-	}
-	for name, magic := range map[string]string{"a.db.gz": "\x1f\x8b", "a.zip": "PK", "a.db.tar": "a.db\x00", "a.tar.zst": "\x28\xb5"} {
-		file := filepath.Join(tmp, name)
-		run("", "snapshot", "save", file, "--endpoint", addr)
-		content, err := os.ReadFile(file)
-		if err != nil || !strings.HasPrefix(string(content), magic) {
-			t.Errorf("%s begins with %.8q, %v", name, content, err)
+		run("", "put", "a", "1", "--endpoint", addr)
+		plain := run("", "snapshot", "save", "-", "--endpoint", addr)
+		want := run(plain, "snapshot", "status", "-", "-w", "json")
+		if !strings.Contains(want, fmt.Sprintf(`"revision":2,"totalKey":1,"totalSize":%d}`, len(plain))) {
+			t.Errorf("status of a snapshot of %d bytes: %s", len(plain), want)
 		}
-		if got := run(string(content), "--write-out=json", "snapshot", "status", "-"); got != want {
-			t.Errorf("%s: %s, want %s", name, got, want)
+		for name, magic := range map[string]string{"a.db.gz": "\x1f\x8b", "a.zip": "PK", "a.db.tar": "a.db\x00", "a.tar.zst": "\x28\xb5"} {
+			file := filepath.Join(tmp, name)
+			run("", "snapshot", "save", file, "--endpoint", addr)
+			content, err := os.ReadFile(file)
+			if err != nil || !strings.HasPrefix(string(content), magic) {
+				t.Errorf("%s begins with %.8q, %v", name, content, err)
+			}
+			if got := run(string(content), "--write-out=json", "snapshot", "status", "-"); got != want {
+				t.Errorf("%s: %s, want %s", name, got, want)
+			}
 		}
-	}
-	var stderr strings.Builder
-	full := &app{out: fullDisk{}, err: &stderr, env: env}
-	if code := full.run([]string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
-		t.Errorf("saved to a full disk: exit %d, %s", code, &stderr)
-	}
-	out := run(plain, "snapshot", "restore", "-", "--data-dir", filepath.Join(tmp, "r"), "--name", "m1", "--wal-dir", "w",
-		"--initial-cluster", "m1=http://a:2380,m2=http://b:2380", "--initial-cluster-token", "blue",
-		"--initial-advertise-peer-urls", "http://a:2380", "--initial-memory-map-size", "0", "--bump-revision", "9", "--mark-compacted")
-	if !strings.Contains(out, "--name m1 --cluster blue") || !strings.Contains(out, "--seeds a:2380,b:2380") {
-		t.Errorf("restored with the flags of etcdutl:\n%s", out)
-	}
+		var stderr strings.Builder
+		full := &app{out: fullDisk{}, err: &stderr, env: env, network: bubble.Network(t)}
+		if code := full.run([]string{"snapshot", "save", "-", "--endpoint", addr}); code != exit.Output {
+			t.Errorf("saved to a full disk: exit %d, %s", code, &stderr)
+		}
+		out := run(plain, "snapshot", "restore", "-", "--data-dir", filepath.Join(tmp, "r"), "--name", "m1", "--wal-dir", "w",
+			"--initial-cluster", "m1=http://a:2380,m2=http://b:2380", "--initial-cluster-token", "blue",
+			"--initial-advertise-peer-urls", "http://a:2380", "--initial-memory-map-size", "0", "--bump-revision", "9", "--mark-compacted")
+		if !strings.Contains(out, "--name m1 --cluster blue") || !strings.Contains(out, "--seeds a:2380,b:2380") {
+			t.Errorf("restored with the flags of etcdutl:\n%s", out)
+		}
+	})
 }
 
 func TestInterruptedRestoreDoesNotWaitForItsInput(t *testing.T) {

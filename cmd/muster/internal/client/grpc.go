@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"strings"
 
@@ -16,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/server"
 )
 
@@ -36,9 +38,16 @@ func (c *Client) connect(ctx context.Context, endpoint string, token *token) (*g
 	if secure {
 		security = transportCredentials(c.tls)
 	}
-	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithNoProxy(),
-		grpc.WithTransportCredentials(security), grpc.WithPerRPCCredentials(token),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31-1)))
+	options := []grpc.DialOption{
+		grpc.WithNoProxy(), grpc.WithTransportCredentials(security), grpc.WithPerRPCCredentials(token),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31 - 1)),
+	}
+	if dial := address.NetworkOf(ctx).Dial; dial != nil {
+		options = append(options, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			return dial(ctx, "tcp", addr)
+		}))
+	}
+	conn, err := grpc.NewClient("passthrough:///"+addr, options...)
 	if err != nil {
 		return nil, err
 	}
