@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -12,26 +13,40 @@ import (
 
 	"github.com/musterhq/muster/internal/etcd/etcdsnap"
 	"github.com/musterhq/muster/internal/etcd/storefs"
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/mvcc"
 )
 
-// Export is a temporary file that holds a copy of a store in etcd's bbolt format. With
-// its SHA-256 appended, the file is a snapshot that etcdutl and [Import] can restore.
+// Export is a copy of a store in etcd's bbolt format. With its SHA-256 appended, it is a
+// snapshot that etcdutl and [Import] can restore.
 type Export struct {
 	Size int64 // in bytes
 
-	fs   fsys.FS
-	file fsys.File
-	dir  string
+	from exportSource
+}
+
+// exportSource is a temporary file, or a stream.
+type exportSource interface {
+	io.Reader
+	release() error
 }
 
 // Read implements [io.Reader].
-func (e *Export) Read(b []byte) (int, error) { return e.file.Read(b) }
+func (e *Export) Read(b []byte) (int, error) { return e.from.Read(b) }
 
-// Close deletes the file.
-func (e *Export) Close() error { return errors.Join(e.file.Close(), e.fs.RemoveAll(e.dir)) }
+// Close releases the copy.
+func (e *Export) Close() error { return e.from.release() }
+
+// exportedFile is an export in a temporary directory.
+type exportedFile struct {
+	fsys.File
+	fs  fsys.FS
+	dir string
+}
+
+func (f exportedFile) release() error { return errors.Join(f.Close(), f.fs.RemoveAll(f.dir)) }
 
 // MkdirTemp creates a directory for temporary files in Options.TempDir. The caller must
 // remove it.
@@ -46,19 +61,28 @@ func (s *Store) MkdirTemp() (string, error) {
 	return fsys.MkdirTemp(fs, parent, engine.TempPrefix+"tmp")
 }
 
-// Export copies everything that was applied before the call to a temporary file, without
-// blocking writes. Concurrent calls run one after the other. From time to time it calls
+// Export copies everything that was applied before the call, without blocking
+// writes. Concurrent calls run one after the other. From time to time it calls
 // progress, which may be nil, with a percentage. The caller must close the Export.
 //
-// Export needs up to three times the size of all keys and values in Options.TempDir. If
-// less is free, it writes nothing and returns an error that wraps ENOSPC.
-func (s *Store) Export(ctx context.Context, progress func(percent int)) (_ *Export, err error) {
+// Export prefers a temporary file in Options.TempDir, which needs up to three times the size
+// of all keys and values. If less than twice that is free, the copy is produced while it is
+// read. That is slower, and ctx must then last until the Export is closed.
+func (s *Store) Export(ctx context.Context, progress func(percent int)) (*Export, error) {
 	select {
 	case s.exporting <- struct{}{}:
 		defer func() { <-s.exporting }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+	e, err := s.exportToFile(ctx, progress)
+	if diskio.IsFull(err) {
+		return s.exportStream(ctx, exportWindowBytes)
+	}
+	return e, err
+}
+
+func (s *Store) exportToFile(ctx context.Context, progress func(percent int)) (_ *Export, err error) {
 	fs, _ := storefs.Files(s.opt.FS)
 	dir, err := s.MkdirTemp()
 	if err != nil {
@@ -81,7 +105,7 @@ func (s *Store) Export(ctx context.Context, progress func(percent int)) (_ *Expo
 	if err != nil {
 		return nil, err
 	}
-	return &Export{Size: info.Size(), fs: fs, file: file, dir: dir}, nil
+	return &Export{Size: info.Size(), from: exportedFile{file, fs, dir}}, nil
 }
 
 func (s *Store) export(ctx context.Context, fs fsys.FS, path string, progress func(percent int)) (err error) {
@@ -106,7 +130,7 @@ func (s *Store) export(ctx context.Context, fs fsys.FS, path string, progress fu
 			total, size = total+1, size+int64(len(c.Key)+len(c.Value))
 			return nil
 		})
-		if err = cmp.Or(err, fsys.CheckSpace(fs, filepath.Dir(path), etcdsnap.SpaceToWrite(total, size))); err != nil {
+		if err = cmp.Or(err, fsys.CheckSpace(fs, filepath.Dir(path), 2*etcdsnap.SpaceToWrite(total, size))); err != nil {
 			return err
 		}
 		kv := &mvccpb.KeyValue{}

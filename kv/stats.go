@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -83,22 +82,6 @@ func (s *Store) Written() int64 { return s.cached.written.Load() }
 // this member, and the deletion is durable. It does not wait for history that the server's
 // backups still need. The errors are [ErrClosed], and those of ctx and of the disk.
 func (s *Store) Purged(ctx context.Context) error { return s.engine.Purged(ctx) }
-
-// Reclaim frees the space of compacted history: it waits until that is purged, then
-// rewrites the tables without deleted data. It reads and writes the whole store, so
-// it should be used only when space is short. Otherwise the engine decides better
-// what to rewrite and when.
-func (s *Store) Reclaim(ctx context.Context) error {
-	if err := s.Purged(ctx); err != nil {
-		return err
-	}
-	return s.engine.Use(func(d *engine.Database) error {
-		if err := d.DB.Compact(ctx, []byte{0}, []byte{0xff}, true); err != nil {
-			return fmt.Errorf("kv: reclaim space: %w", err)
-		}
-		return nil
-	})
-}
 
 // ImageBytes implements [statemachine.Sized]. It estimates the size of a snapshot in
 // bytes. settled is true when all compacted history is purged and no tables are being

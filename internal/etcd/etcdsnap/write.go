@@ -137,16 +137,24 @@ func (w *Writer) writeChanges(tx *bolt.Tx, records *merger) error {
 
 // write creates all buckets of a snapshot and stores st in them. The bucket "key" stays
 // empty.
-func (st State) write(tx *bolt.Tx) (err error) {
-	for _, name := range []string{
-		keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket,
-		"cluster", "members", "members_removed",
-	} {
+func (st State) write(tx *bolt.Tx) error {
+	for _, name := range allBuckets {
 		if _, err := tx.CreateBucket([]byte(name)); err != nil {
 			return err
 		}
 	}
-	put := func(bucket string, key, value []byte) { err = cmp.Or(err, tx.Bucket([]byte(bucket)).Put(key, value)) }
+	return st.each(func(bucket string, key, value []byte) error { return tx.Bucket([]byte(bucket)).Put(key, value) })
+}
+
+// allBuckets lists the buckets of a snapshot.
+var allBuckets = []string{
+	keyBucket, metaBucket, leaseBucket, alarmBucket, authBucket, userBucket, roleBucket, remainingBucket,
+	"cluster", "members", "members_removed",
+}
+
+// each calls store with each entry in which a snapshot holds st, and returns the first error.
+func (st State) each(store func(bucket string, key, value []byte) error) (err error) {
+	put := func(bucket string, key, value []byte) { err = cmp.Or(err, store(bucket, key, value)) }
 	encode := func(m proto.Message) []byte {
 		b, merr := proto.Marshal(m)
 		err = cmp.Or(err, merr)

@@ -35,10 +35,11 @@ type Engine struct {
 	live    *Database      // the current database; nil while the engine is not open
 	retired sync.WaitGroup // databases that Restore has replaced and that still have readers
 
-	Purge      PurgeLimits
-	RetryDelay time.Duration // see defaultRetryDelay
-	retryAt    atomic.Int64  // time before which failed background work is not retried, in Unix nanoseconds
-	closing    chan struct{} // closed by Close
+	Purge          PurgeLimits
+	RetryDelay     time.Duration // see defaultRetryDelay
+	retryAt        atomic.Int64  // time before which failed background work is not retried, in Unix nanoseconds
+	failedWhenFull atomic.Bool   // the failure before retryAt was a full disk
+	closing        chan struct{} // closed by Close
 
 	failOnce sync.Once
 	failed   chan struct{} // closed once failErr is set

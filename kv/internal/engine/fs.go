@@ -54,10 +54,13 @@ func (fs engineFS) retry(name string, change func() error) error {
 // Create implements vfs.FS.
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	compaction := c == "pebble-compaction" || c == "pebble-blob-file-rewrite"
-	if compaction || c == "pebble-memtable-flush" {
+	if compaction || c == "pebble-memtable-flush" && !fs.e.failedWhenFull.Load() { // a flush waits for space by itself
 		fs.e.waitToRetry()
 	}
 	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
+	if compaction {
+		f.unchecked = new(0)
+	}
 	err := f.retry(func() (err error) {
 		f.File, err = fs.FS.Create(name, c)
 		return err
@@ -90,14 +93,41 @@ func (fs engineFS) Rename(from, to string) error {
 // waitToRetry delays background work until retryDelay after the last failure. The
 // engine itself would retry in a tight loop.
 func (e *Engine) waitToRetry() {
-	wait := time.Until(time.Unix(0, e.retryAt.Load()))
-	if wait <= 0 {
-		return
+	const poll = 100 * time.Millisecond // RetryNow may end the delay
+	for {
+		wait := time.Until(time.Unix(0, e.retryAt.Load()))
+		if wait <= 0 {
+			return
+		}
+		select {
+		case <-time.After(min(wait, poll)):
+		case <-e.closing:
+			return
+		}
 	}
-	select {
-	case <-time.After(wait):
-	case <-e.closing:
+}
+
+// RetryNow ends the delay of background work that has failed.
+func (e *Engine) RetryNow() { e.retryAt.Store(0) }
+
+// spaceCheckBytes is how much a compaction writes between two checks of the free space.
+const spaceCheckBytes = 128 << 10
+
+// leaveRoom returns ENOSPC if a compaction that writes n more bytes would take the last space of the disk. The log
+// and flushes need that space, and the compaction may not fit anyway.
+func (f engineFile) leaveRoom(n int) error {
+	if f.unchecked == nil {
+		return nil
 	}
+	if *f.unchecked -= n; *f.unchecked >= 0 {
+		return nil
+	}
+	*f.unchecked = spaceCheckBytes
+	u, err := f.fs.FS.GetDiskUsage(f.fs.dir)
+	if err == nil && u.TotalBytes > 0 && u.AvailBytes < uint64(n)+min(u.TotalBytes/24, 16<<20) {
+		return fmt.Errorf("write %s: %w", f.name, syscall.ENOSPC)
+	}
+	return nil
 }
 
 // engineFile is a file whose writes wait while the disk is full, and whose failed
@@ -107,6 +137,7 @@ type engineFile struct {
 	fs           engineFS
 	name         string
 	failWhenFull bool // don't wait on a full disk; set for the output of compactions, whose removal frees space for the log and for flushes
+	unchecked    *int // bytes that a compaction may write before leaveRoom checks again; nil for other files
 }
 
 func (f engineFile) retry(change func() error) error {
@@ -118,6 +149,9 @@ func (f engineFile) retry(change func() error) error {
 
 // Write implements vfs.File.
 func (f engineFile) Write(b []byte) (n int, err error) {
+	if err := f.leaveRoom(len(b)); err != nil {
+		return 0, err
+	}
 	err = f.retry(func() error {
 		m, err := f.File.Write(b[n:])
 		n += m

@@ -93,6 +93,7 @@ func (e *Engine) backgroundError(err error) {
 	case IsDamage(err):
 		e.Fail(readError(e.Dir, err))
 	case diskio.IsFull(err) && e.Room.Active(), diskio.IsTemporary(err):
+		e.failedWhenFull.Store(diskio.IsFull(err) && e.Room.Active())
 		e.retryAt.Store(time.Now().Add(e.RetryDelay).UnixNano())
 		e.Logger.Warn("kv: background work failed; trying again", "err", err)
 	default:

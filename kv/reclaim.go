@@ -1,0 +1,85 @@
+package kv
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/kv/internal/engine"
+)
+
+// Files describes the files of a store.
+type Files struct {
+	Count     int64 // of the tables in use
+	Bytes     int64 // size of the tables in use
+	Obsolete  int64 // bytes of tables that the store is about to delete
+	Unflushed int64 // bytes that are not in a table yet
+	Rewriting int64 // bytes of the new tables of merges that are not finished
+	Rewrites  int64 // number of merges since the store was opened
+}
+
+// Files measures the store's files. All values are 0 while the store is not open.
+func (s *Store) Files() (out Files) {
+	s.measure(func(d *engine.Database, m *pebble.Metrics) {
+		out = Files{
+			Count:     int64(m.Table.Local.LiveCount + m.BlobFiles.Local.LiveCount),
+			Bytes:     liveBytes(m),
+			Obsolete:  int64(m.Table.Local.ObsoleteSize + m.BlobFiles.Local.ObsoleteSize),
+			Unflushed: d.Unflushed.Load(),
+			Rewriting: m.Compact.InProgressBytes,
+			Rewrites:  m.Compact.Count - m.Compact.MoveCount,
+		}
+	})
+	return out
+}
+
+// reclaimStep is about how many bytes of tables Reclaim rewrites at once. The old tables are deleted only after a step.
+const reclaimStep = 128 << 20
+
+// Reclaim frees the space of compacted history: it waits until that is purged, then
+// rewrites the tables without deleted data. It reads and writes the whole store, so
+// it should be used only when space is short. Otherwise the engine decides better
+// what to rewrite and when.
+func (s *Store) Reclaim(ctx context.Context) error {
+	if err := s.Purged(ctx); err != nil {
+		return err
+	}
+	// A merge that has failed on a full disk would make this one wait for its next attempt.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for s.engine.RetryNow(); wait.Sleep(ctx, 250*time.Millisecond) == nil; {
+			s.engine.RetryNow()
+		}
+	}()
+	return s.engine.Use(func(d *engine.Database) error {
+		bounds, err := reclaimBounds(d.DB)
+		for i := 1; i < len(bounds) && err == nil; i++ {
+			err = d.DB.Compact(ctx, bounds[i-1], bounds[i], true)
+		}
+		if err != nil {
+			return fmt.Errorf("kv: reclaim space: %w", err)
+		}
+		return nil
+	})
+}
+
+// reclaimBounds returns ascending keys that divide the database into steps.
+func reclaimBounds(db *pebble.DB) ([][]byte, error) {
+	levels, err := db.SSTables()
+	if err != nil {
+		return nil, err
+	}
+	bounds, size := [][]byte{{0}}, uint64(0)
+	for _, table := range levels[len(levels)-1] { // the last level has most of the data, in the order of keys
+		if size >= reclaimStep {
+			bounds, size = append(bounds, bytes.Clone(table.Smallest.UserKey)), 0
+		}
+		size += table.Size
+	}
+	return append(bounds, []byte{0xff}), nil
+}
