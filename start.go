@@ -105,11 +105,12 @@ func (s *starting) undo() {
 }
 
 func (s *starting) start() (*Node, error) {
-	cfg := s.cfg
+	cfg, limit := s.cfg, logLimit(s.cfg, s.fs)
+	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
 	var err error
 	s.disk, err = repair.Open(cfg.DataDir, repair.Options{
 		Dir:     datadir.Options{FS: s.fs, Name: cfg.Name, Room: s.room},
-		Log:     raftlog.Options{Room: s.room, OnSync: cfg.OnLogSync},
+		Log:     raftlog.Options{SegmentBytes: min(limit, maxSegmentBytes), Room: s.room, OnSync: cfg.OnLogSync},
 		Machine: s.machine,
 		Accept:  s.accept,
 	})

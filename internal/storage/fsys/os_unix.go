@@ -43,6 +43,9 @@ func (osFS) Usage(name string) (Usage, error) {
 func usageOf(s *unix.Statfs_t) Usage {
 	// On FreeBSD, Bavail is negative while root uses the reserved blocks.
 	free := uint64(max(int64(s.Bavail), 0))
-	//nolint:unconvert // Blocks is signed on some systems
-	return Usage{Free: free * blockSize(s), Total: uint64(s.Blocks) * blockSize(s)}
+	//nolint:unconvert // the fields are signed on some systems
+	return Usage{
+		Free: free * blockSize(s), Total: uint64(s.Blocks) * blockSize(s),
+		FreeInodes: uint64(max(s.Ffree, 0)), Inodes: uint64(s.Files),
+	}
 }
