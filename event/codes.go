@@ -141,6 +141,7 @@ const (
 	CodeAlarmUnknown = "alarm_unknown"
 
 	// Requests that wait.
+	CodeNotServing       = "not_serving"
 	CodeResponsesWaiting = "responses_waiting"
 	CodePasswordsWaiting = "passwords_waiting"
 
@@ -188,6 +189,7 @@ const (
 	CodeSnapshotSlow        = "snapshot_slow"
 	CodeDiskStalled         = "disk_stalled"
 	CodeDiskLow             = "disk_low"
+	CodeDiskReserve         = "disk_reserve"
 	CodeDiskFull            = "disk_full"
 
 	// The state machine.

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/admin"
@@ -22,6 +23,14 @@ type callbacks struct {
 	metrics     *metrics.Metrics
 	nodeMetrics *nodemetrics.Recorder
 	server      atomic.Pointer[Server] // nil until the server runs
+}
+
+// committed is called when the store has written a batch.
+func (c *callbacks) committed(took time.Duration) {
+	c.metrics.Applied(took)
+	if s := c.server.Load(); s != nil {
+		s.reserve.Applied()
+	}
 }
 
 // addTo wraps the callbacks in the configuration of a node.

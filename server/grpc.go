@@ -58,7 +58,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	if len(s.custom.services) > 0 {
 		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
 	}
-	checks := slices.Concat(s.audit.Around(slices.Concat(s.gate.Options(), s.api.Options())), s.gate.ConfirmOptions())
+	checks := slices.Concat(s.audit.Around(slices.Concat(s.gate.Options(), s.redirect.options(), s.api.Options())), s.gate.ConfirmOptions())
 	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
@@ -70,7 +70,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	})...)
 	s.api.Register(g)
 	s.locks.Register(g)
-	healthpb.RegisterHealthServer(g, &grpcHealth{ready: s.begun, stopping: s.stopping.Done(), check: s.checkCluster})
+	healthpb.RegisterHealthServer(g, &grpcHealth{serving: s.isServing, ready: s.begun, stopping: s.stopping.Done()})
 	if cfg.Reflection {
 		reflection.Register(g)
 	}
@@ -102,36 +102,32 @@ func (s *Server) hasBegun(ctx context.Context) error {
 	}
 }
 
-// grpcHealth implements grpc.health.v1 for the whole server, which is the service with an
-// empty name. The server reports itself healthy from the moment it first becomes ready
-// until it stops. This matches the time during which etcd serves its port.
+// grpcHealth implements grpc.health.v1 for the whole server, which is the service with an empty name. It says
+// SERVING while /readyz finds no obstacle.
 type grpcHealth struct {
 	healthpb.UnimplementedHealthServer
+	serving         func() bool
 	ready, stopping <-chan struct{}
-	check           func() error // fails Check, which probes use, but not Watch
 }
+
+// healthPoll is the interval at which Watch looks for a change.
+const healthPoll = 500 * time.Millisecond
 
 func (h *grpcHealth) status() healthpb.HealthCheckResponse_ServingStatus {
 	select {
 	case <-h.stopping:
-		return healthpb.HealthCheckResponse_NOT_SERVING
 	default:
+		if h.serving() {
+			return healthpb.HealthCheckResponse_SERVING
+		}
 	}
-	select {
-	case <-h.ready:
-		return healthpb.HealthCheckResponse_SERVING
-	default:
-		return healthpb.HealthCheckResponse_NOT_SERVING
-	}
+	return healthpb.HealthCheckResponse_NOT_SERVING
 }
 
 // Check implements grpc.health.v1.Health.
 func (h *grpcHealth) Check(_ context.Context, r *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
 	if r.GetService() != "" {
 		return nil, status.Error(codes.NotFound, "unknown service")
-	}
-	if h.check() != nil {
-		return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}, nil
 	}
 	return &healthpb.HealthCheckResponse{Status: h.status()}, nil
 }
@@ -159,6 +155,7 @@ func (h *grpcHealth) Watch(r *healthpb.HealthCheckRequest, out healthpb.Health_W
 		select {
 		case <-ready:
 			ready = nil
+		case <-time.After(healthPoll):
 		case <-h.stopping:
 			if now != healthpb.HealthCheckResponse_SERVING { // else the client is told first
 				return status.Error(codes.Canceled, "the server is stopping")

@@ -1,20 +1,17 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/admin"
-	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/server/internal/etcdapi"
 )
 
 // Health is the response to GET /health, as in etcd.
@@ -23,28 +20,27 @@ type Health struct {
 	Reason string `json:"reason"`
 }
 
-// serveHealth reports a member as healthy if no alarm is raised, its disk works and
-// a linearizable read succeeds. ?exclude=NAME ignores an alarm. With
-// ?serializable=true, a serializable read replaces the checks of the disk and of the
-// linearizable read: a probe that restarts the member must not do so because the
-// disk has stalled.
+// measureTimeout is how long /health waits for a measurement of the free space.
+const measureTimeout = 250 * time.Millisecond
+
+// serveHealth reports a member as healthy if it has no obstacle and a linearizable read succeeds. ?exclude=NAME
+// ignores an alarm. With ?serializable=true, only alarms and a serializable read count: a probe that restarts
+// the member must not do so because the disk has stalled.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	serializable := r.URL.Query().Get("serializable") == "true"
-	err := s.checkAlarms(r.URL.Query()["exclude"])
-	if err == nil && !serializable {
-		err = s.services.CheckData()
+	if !serializable {
+		ctx, cancel := context.WithTimeout(r.Context(), measureTimeout)
+		s.reserve.Check(ctx)
+		cancel()
 	}
-	if err == nil && !serializable {
-		err = s.checkCluster()
-	}
-	if err == nil && !serializable {
-		err = s.checkDisk()
-	}
+	err := s.firstObstacle(func(o obstacle) bool {
+		if o.alarm {
+			return !slices.Contains(r.URL.Query()["exclude"], o.check)
+		}
+		return !serializable || o.check == checkSerializable
+	})
 	if err == nil {
-		err = s.checkRead(r.Context(), serializable)
-	}
-	if err == nil && !serializable {
-		err = s.checkVote()
+		err = s.tryRead(r.Context(), serializable)
 	}
 	if err != nil {
 		s.metrics.HealthFailures.Add(1)
@@ -69,77 +65,26 @@ func (s *Server) liveChecks() []check {
 
 // readyChecks returns the checks of /readyz. They fail while clients should use another
 // member. Unlike in etcd, they succeed for learners, which serve all requests.
-func (s *Server) readyChecks() []check {
-	return []check{
-		{"not_stopping", func(context.Context) error {
-			if s.leaving.Load() {
-				return errors.New("the server is stopping")
+func (s *Server) readyChecks() (checks []check) {
+	for _, name := range []string{checkStopping, checkData, checkSerializable, checkLinearizable, checkDisk, checkVote, checkCluster} {
+		checks = append(checks, check{name, func(ctx context.Context) error {
+			err := s.firstObstacle(func(o obstacle) bool {
+				return o.check == name || name == checkData && o.alarm && o.makesUnready()
+			})
+			if err == nil && (name == checkSerializable || name == checkLinearizable) {
+				err = s.tryRead(ctx, name == checkSerializable)
 			}
-			return nil
-		}},
-		{"data_corruption", func(context.Context) error {
-			return cmp.Or(s.checkAlarms([]string{pb.AlarmType_NOSPACE.String()}), s.services.CheckData())
-		}},
-		{"serializable_read", func(ctx context.Context) error { return s.checkRead(ctx, true) }},
-		{"linearizable_read", func(ctx context.Context) error { return s.checkRead(ctx, false) }},
-		{"disk", func(context.Context) error { return s.checkDisk() }},
-		{"vote", func(context.Context) error { return s.checkVote() }},
-		{"cluster", func(context.Context) error { return s.checkCluster() }},
+			return err
+		}})
 	}
+	return checks
 }
 
-// checkAlarms returns an error if an alarm is raised whose name is not in exclude.
-func (s *Server) checkAlarms(exclude []string) error {
-	for _, a := range s.store.Alarms() {
-		if name := a.GetAlarm().String(); !slices.Contains(exclude, name) {
-			return errors.New("ALARM " + name) // as in etcd
-		}
-	}
-	return nil
-}
-
-// checkDisk returns an error while the disk or the store of this member is stalled.
-func (s *Server) checkDisk() error {
-	st := s.node.Status()
-	self, _ := st.Member(st.Self.ID)
-	switch {
-	case self.DiskStalled > 0:
-		return fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled))
-	case self.ApplyStalled > 0:
-		return fmt.Errorf("the store has been stalled for %s", event.Span(self.ApplyStalled))
-	}
-	return nil
-}
-
-// checkVote returns an error while this member replaces a voter, and has not been promoted yet.
-// An operator who saw it healthy would stop the next member, and the cluster would lose its quorum.
-func (s *Server) checkVote() error {
-	st := s.node.Status()
-	if self, _ := st.Member(st.Self.ID); self.DueToVote || st.Joint && self.Replaces != 0 {
-		return errors.New("this member replaces a voter, and doesn't vote yet")
-	}
-	return nil
-}
-
-// checkCluster returns an error while another cluster expects this node as a member.
-func (s *Server) checkCluster() error { return etcdapi.CheckCluster(s.node.Why()) }
-
-// checkRead reads one key as a health check. Its error messages use etcd's prefixes, such
-// as "RAFT NO LEADER".
-func (s *Server) checkRead(ctx context.Context, serializable bool) error {
+// tryRead reads one key, to find a fault that is no known obstacle yet. Its error messages use etcd's prefixes.
+func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
-	st := s.node.Status()
-	if st.ClusterID.IsZero() {
-		return errors.New("not a member of a cluster yet" + s.firstReason())
-	}
 	if !serializable {
-		if s.store.Migration().Incomplete() {
-			return errors.New("the migration has not copied all data of etcd yet")
-		}
-		if st.Leader == 0 {
-			return errors.New("RAFT NO LEADER" + s.firstReason())
-		}
 		if _, err := s.node.ReadIndex(ctx); err != nil {
 			return fmt.Errorf("READ INDEX ERROR:%w", err)
 		}
@@ -150,15 +95,6 @@ func (s *Server) checkRead(ctx context.Context, serializable bool) error {
 		return fmt.Errorf("RANGE ERROR:%s", status.Convert(err).Message())
 	}
 	return nil
-}
-
-// firstReason returns a suffix for error messages that says what the member is waiting
-// for, or "" if it is not waiting.
-func (s *Server) firstReason() string {
-	if why := s.node.Why(); len(why) > 0 {
-		return ": " + why[0].Text
-	}
-	return ""
 }
 
 // probes serves all checks together at path, and each check at path/name. As in

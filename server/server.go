@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/internal/etcd/service/lessor"
 	"github.com/musterhq/muster/internal/etcd/service/migration"
 	"github.com/musterhq/muster/internal/etcd/service/quota"
+	"github.com/musterhq/muster/internal/etcd/service/reserve"
 	"github.com/musterhq/muster/internal/etcd/service/tokenhash"
 	"github.com/musterhq/muster/internal/etcd/storefs"
 	"github.com/musterhq/muster/internal/etcd/storehook"
@@ -78,6 +79,9 @@ type Server struct {
 	tracer    *tracing.Tracer // nil: tracing is off
 	audit     *audit.Log      // nil: there is no audit log
 	budget    *budget.Budget
+	reserve   *reserve.Reserve // nil if the node has no disk
+	redirect  *redirect
+	nodeWhy   func() []event.Reason // without the reasons of the services
 	admin     *admin.Handler
 	ports     []net.Listener // for clients
 	clients   []*endpoint    // the addresses among ports
@@ -133,11 +137,11 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 
 	m := metrics.New(cfg.Metrics == "extensive")
+	cb := &callbacks{metrics: m}
 	store := kv.New(storehook.Options(ctx, kv.Options{
 		FS: storefs.For(fsys.FromContext(ctx)), CacheBytes: cfg.CacheBytes, TempDir: cfg.SnapshotTempDir,
-		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: m.Applied,
+		Logger: cfg.Node.Logger, Fatal: cfg.Fatal, Tokens: auth.Tokens, OnCommit: cb.committed,
 	}))
-	cb := &callbacks{metrics: m}
 	nc := cfg.Node
 	nc.MaxCommandBytes = cfg.commandBytes()
 	nc.Features = append(cluster.Features{migration.Feature, migration.EncryptionFeature, backups.Feature}, nc.Features...)
@@ -146,6 +150,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.guardSharedAuthority(&nc, store, cb)
 	cb.addTo(&nc)
 	ctx = cfg.Tracing.nodeContext(ctx)
+	reserve.MakeRoomToStart(fsys.FromContext(ctx), nc.DataDir)
 	node, err := muster.Start(ctx, nc, storehook.Machine(ctx, store))
 	if err != nil {
 		return nil, errors.Join(err, closePorts())
@@ -182,6 +187,7 @@ func newServer(
 	auth etcdapi.Authentication, added *custom, tracer *tracing.Tracer,
 ) *Server {
 	var reads etcdapi.Store = instrumentedStore{store, cb.metrics}
+	untraced := node
 	if tracer != nil {
 		node, reads = tracedNode{node, tracer}, tracedStore{reads, tracer}
 	}
@@ -200,7 +206,11 @@ func newServer(
 		RequestTimeout: cfg.RequestTimeout, ElectionTimeout: cfg.electionTimeout(),
 	}
 	s.services.Context, s.endServices = context.WithCancel(context.Background())
-	s.node = instrumentedNode{node, cb.metrics, s.services}
+	if n, ok := untraced.(reserve.Node); ok {
+		s.reserve = reserve.New(s.services, n)
+	}
+	s.redirect, s.nodeWhy = newRedirect(s), node.Why
+	s.node = instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
 	s.services.Node = s.node
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
@@ -227,6 +237,9 @@ func newServer(
 	if cfg.Limits.QuotaBytes > 0 {
 		space = quota.New(cfg.Limits.QuotaBytes, store)
 		api.Quota = space
+	}
+	if s.reserve != nil {
+		api.Reserve = s.reserve
 	}
 	s.api = etcdapi.New(api)
 	s.locks = lockapi.New(s.inProcess.Conn, s.onBehalf)

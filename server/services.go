@@ -22,11 +22,12 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 	return []service.Service{
 		leases.Service(),
 		space.Service(m),
+		s.reserve.Service(),
 		compaction.Service(m, cfg.AutoCompaction.Period, cfg.AutoCompaction.Revisions),
 		hashcheck.Service(m, !cfg.NoDataComparison, hashcheck.Schedule(cfg.CorruptCheck)),
 		alarm.Service(m),
 		migration.Service(m),
-		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), s.diskUsage),
+		backups.Service(m, cfg.Backup.settings(), cfg.Backup.allowlist(), s.unreservedUsage),
 		tokenhash.Service(),
 		s.tracer.Service(),
 		s.audit.Service(),
@@ -37,5 +38,7 @@ func (s *Server) listServices(leases *lessor.Keeper, space *quota.Quota) []servi
 		{Run: s.revokeAnonymous},
 		{Run: func(ctx context.Context) { s.api.EnableAuth(ctx, s.log) }},
 		{Why: s.whyRequestsWait},
+		s.redirect.service(),
+		s.servingService(),
 	}
 }

@@ -8,9 +8,9 @@ import (
 // The reasons about the alarms of the etcd API.
 var (
 	AlarmNoSpace = reason[func(member string) Reason](event.CodeAlarmNoSpace,
-		"no member takes puts: the store of {member} exceeded its quota (alarm NOSPACE)",
-		"delete keys and compact, or restart the members one at a time with a larger --quota-backend-bytes; then "+
-			"run `muster alarm disarm`")
+		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
+		"delete keys and compact; or free some space on its disk, or restart the members one at a time with a larger "+
+			"--quota-backend-bytes; then run `muster alarm disarm`")
 	AlarmNoSpaceCorrupt = reason[func(member string) Reason](event.CodeAlarmNoSpace, "",
 		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](event.CodeAlarmCorrupt,

@@ -34,6 +34,10 @@ var (
 	DiskLow = reason[func(free, total, directory string) Reason](event.CodeDiskLow,
 		"{free} of {total} are free on the disk of {directory}; when it is full, this node takes no more writes",
 		"free some space there, outside the data directory; or stop this node and move its data directory to a larger disk")
+	DiskReserve = reason[func(available, directory, reserve string) Reason](event.CodeDiskReserve,
+		"this member has {available} left on the disk of {directory}, and keeps {reserve} for deletes and compactions; "+
+			"puts are refused unless a quorum of other voters has room",
+		"delete keys and compact; or free some space there, outside the data directory")
 	DiskFull = reason[func(err error) Reason](event.CodeDiskFull,
 		"the disk of this node's data directory is full, and it takes no writes: {error}",
 		"free some space there, outside the data directory, or raise the file system's quota; the node then continues by itself")
@@ -41,3 +45,6 @@ var (
 		"a snapshot from {name} could not be received, {time} ago: {error}",
 		"free some space on the disk of the data directory; the snapshot is sent again by itself")
 )
+
+// IsDiskFull reports whether r says that a write of this node waits for space.
+func IsDiskFull(r Reason) bool { return r.Code == event.CodeDiskFull && r.Peer == 0 }

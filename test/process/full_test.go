@@ -2,7 +2,6 @@ package process
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -110,7 +109,7 @@ func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 	same(t, n1, n2)
 }
 
-// TestDiskFull: a member whose disk is full refuses writes and says why, reads go
+// TestDiskFull: a member whose disk is almost full refuses puts and says why, reads go
 // on, and so do writes as soon as there is room. Nothing that was acknowledged is lost.
 func TestDiskFull(t *testing.T) {
 	t.Parallel()
@@ -120,20 +119,20 @@ func TestDiskFull(t *testing.T) {
 	ready(t, m)
 	l := newLoad(t, 4, m)
 	fill := filepath.Join(disk, "fill")
-	if err := os.WriteFile(fill, make([]byte, (freeMiB(t, disk)-3)<<20), 0o644); err != nil {
+	if err := os.WriteFile(fill, make([]byte, (freeMiB(t, disk)-2)<<20), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	c := dial(t, m)
 	put(t, c, "first", "kept")
 	n := 0
-	eventually(t, "the full disk has writes refused", func() bool {
+	eventually(t, "puts are refused", func() bool {
 		n++
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.Put(ctx, fmt.Sprint("big/", n), strings.Repeat("x", 256<<10))
-		return err != nil && strings.Contains(err.Error(), "the disk of this member is full")
+		return err != nil && strings.Contains(err.Error(), "database space exceeded")
 	})
-	says(t, "disk_full", m)
+	says(t, "disk_reserve", m)
 	if out, code := muster(t, "get", "--serializable", "first", "--endpoint", m.client); code != 0 || !strings.Contains(out, "kept") {
 		t.Errorf("read on a full disk: code %d\n%s", code, out)
 	}
@@ -143,19 +142,15 @@ func TestDiskFull(t *testing.T) {
 	eventually(t, "writes go on", func() bool { return tryPut(c, "later", "taken") })
 	l.end()
 	l.check(c)
-	eventually(t, "why no longer says that the disk is full", func() bool { return !strings.Contains(m.why(), "disk_full") })
+	eventually(t, "why no longer says that the disk is full", func() bool { return !strings.Contains(m.why(), "disk_") })
 
-	// A full disk doesn't keep it from stopping, but from starting.
-	if err := os.WriteFile(fill, make([]byte, freeMiB(t, disk)<<20), 0o644); err != nil && !errors.Is(err, syscall.ENOSPC) { // the member writes too
-		t.Fatal(err)
-	}
-	eventually(t, "the disk is full again", func() bool {
-		n++
-		_ = tryPut(c, fmt.Sprint("big/", n), strings.Repeat("x", 256<<10))
-		return strings.Contains(m.why(), "disk_full")
-	})
+	// A full disk doesn't keep it from stopping. Without its reserve files, it can't start.
+	fill = fillDisk(t, disk)
 	if code := m.term(); code != 0 {
 		t.Errorf("told to stop, it ended with %d", code)
+	}
+	if err := os.RemoveAll(filepath.Join(m.dir, "reserve")); err != nil {
+		t.Fatal(err)
 	}
 	if f, err := os.OpenFile(filepath.Join(disk, "rest"), os.O_CREATE|os.O_WRONLY, 0o644); err == nil {
 		for err == nil {
@@ -231,7 +226,7 @@ func TestLeaderOnAFullDisk(t *testing.T) {
 		n++
 		tryPut(c, fmt.Sprint("big/", n), randomText(256<<10))
 		s, err := n2.status()
-		return err == nil && s.Leader != 0 && s.Leader != full.Self.ID && strings.Contains(n1.why(), "disk_full")
+		return err == nil && s.Leader != 0 && s.Leader != full.Self.ID && strings.Contains(n1.why(), "disk_")
 	})
 	eventually(t, "the others go on", func() bool { return tryPut(c, "more", "taken") })
 	if err := os.Remove(fill); err != nil {

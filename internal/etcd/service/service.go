@@ -34,6 +34,8 @@ const (
 	LeaseRequest        = 'L'
 	MigrationRequest    = 'm'
 	MigrationKeyRequest = 'M'
+	RoomRequest         = 'r' // whether the disk has room; see package reserve
+	ServingRequest      = 's' // whether the member can serve clients
 	TokenHashRequest    = '#'
 	TraceRequest        = 't'
 )

@@ -35,9 +35,10 @@ func (s *Server) toGRPC(err error) error {
 	case is(muster.ErrOverloaded):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case is(muster.ErrDiskFull):
-		return status.Errorf(codes.ResourceExhausted, "muster: %v", err) // the code of etcd's error for an exceeded quota
+		// This is the code of etcd's error for an exceeded quota.
+		return nodeError{status.Newf(codes.ResourceExhausted, "muster: %v", err), muster.ErrDiskFull}
 	case is(muster.ErrNotMember):
-		return s.notMember()
+		return s.NotMember()
 	case is(muster.ErrRemoved):
 		return status.Error(codes.Unavailable, "muster: this member was removed from the cluster; ask another endpoint")
 	case is(muster.ErrRefused):
@@ -73,25 +74,28 @@ func refusedInWords(err error) error {
 	return status.Errorf(codes.FailedPrecondition, "muster: %v", err)
 }
 
-// notMember returns the error of a node that is in no cluster yet. The message says what
+// NotMember returns the error of a node that is in no cluster yet. The message says what
 // the node is waiting for.
-func (s *Server) notMember() error {
+func (s *Server) NotMember() error {
 	why := "it is still forming or joining; `muster why` says what it waits for"
 	if rs := s.cfg.Node.Why(); len(rs) > 0 {
 		why = rs[0].Text
 	}
-	return notMemberError{status.New(codes.Unavailable, "muster: this node is in no cluster yet: "+why)}
+	return nodeError{status.New(codes.Unavailable, "muster: this node is in no cluster yet: "+why), muster.ErrNotMember}
 }
 
-// notMemberError is a gRPC error that matches [muster.ErrNotMember].
-type notMemberError struct{ status *status.Status }
+// nodeError is a gRPC error that matches an error of the node.
+type nodeError struct {
+	status *status.Status
+	cause  error
+}
 
-func (e notMemberError) Error() string { return e.status.String() }
+func (e nodeError) Error() string { return e.status.String() }
 
 // GRPCStatus returns the status for the client.
-func (e notMemberError) GRPCStatus() *status.Status { return e.status }
+func (e nodeError) GRPCStatus() *status.Status { return e.status }
 
-func (notMemberError) Unwrap() error { return muster.ErrNotMember }
+func (e nodeError) Unwrap() error { return e.cause }
 
 // refusals maps muster's codes for a refused membership change to etcd's errors. For
 // other codes the client gets muster's own message.

@@ -59,7 +59,7 @@ func (s *Server) holdUntilMember(ctx context.Context, method string, req any) {
 		case <-s.ending:
 			return
 		}
-		if time.Since(began) > patience && slices.ContainsFunc(s.cfg.Node.Why(), clusterExists) {
+		if time.Since(began) > patience && slices.ContainsFunc(s.cfg.Node.Why(), ClusterExists) {
 			return // joining takes long, and the client may know a member that can serve it
 		}
 	}
@@ -125,9 +125,9 @@ func CheckCluster(why []event.Reason) error {
 	return nil
 }
 
-// clusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has
+// ClusterExists reports whether r, a reason why this node is not a member yet, shows that the cluster has
 // been founded.
-func clusterExists(r event.Reason) bool {
+func ClusterExists(r event.Reason) bool {
 	switch r.Code {
 	case event.CodeJoinPending, event.CodeJoinRefused, event.CodeNotApproved, event.CodeRateLimited, event.CodeRolledBack,
 		event.CodeClusterExists, event.CodeConflictTwoClusters, event.CodeDamageNeedsQuorum, event.CodeDamageNeedsSnapshot:

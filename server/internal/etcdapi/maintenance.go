@@ -73,9 +73,14 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 }
 
 // Defragment implements etcd's Maintenance.Defragment. Normally it has nothing to do,
-// because the store frees space in the background. If the quota is exceeded, it reclaims
-// space before it returns, as operators expect.
+// because the store frees space in the background. If the quota is exceeded or the disk is short of space,
+// it reclaims space before it returns, as operators expect.
 func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
+	if s.cfg.Reserve != nil { // first, because the quota may need the room
+		if err := s.cfg.Reserve.Reclaim(ctx); err != nil {
+			return nil, s.toGRPC(err)
+		}
+	}
 	if s.cfg.Quota != nil {
 		if err := s.cfg.Quota.Reclaim(ctx); err != nil {
 			return nil, s.toGRPC(err)

@@ -35,7 +35,7 @@ func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest
 		}
 	}
 	if s.cfg.Node.Status().ClusterID.IsZero() {
-		return nil, s.notMember()
+		return nil, s.NotMember()
 	}
 	return &pb.MemberListResponse{Header: s.headerWithoutRevision(), Members: s.members()}, nil
 }

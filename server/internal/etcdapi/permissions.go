@@ -13,7 +13,7 @@ import (
 )
 
 // admitUnary checks that there is a leader if the client requires one, the permission of
-// the caller, and the quota of the store.
+// the caller, and the space for the request.
 func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(ctx, req)
@@ -23,8 +23,12 @@ func (s *Server) admitUnary(ctx context.Context, req any, info *grpc.UnaryServer
 		if err := s.admit(ctx, info.FullMethod, req); err != nil {
 			return nil, err
 		}
-		if err := s.checkQuota(ctx, req); err != nil {
+		reserved, err := s.admitGrowth(ctx, req)
+		if err != nil {
 			return nil, err
+		}
+		if reserved > 0 {
+			defer s.cfg.Reserve.Done(reserved)
 		}
 		return s.handleUnary(ctx, req, next)
 	})
@@ -117,7 +121,7 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 			return err
 		}
 	} else if required != route.LocalOrNoCluster {
-		return s.notMember() // even if the node joins at this moment, because awaitAuth was skipped
+		return s.NotMember() // even if the node joins at this moment, because awaitAuth was skipped
 	}
 	if err := s.catchUp(ctx, required); err != nil {
 		return s.toGRPC(err)

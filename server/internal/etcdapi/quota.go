@@ -22,14 +22,48 @@ type Quota interface {
 	Reclaim(ctx context.Context) error
 }
 
-// checkQuota returns an error if there is no space for the request. It then also
-// raises the alarm NOSPACE, which makes all members refuse writes.
-func (s *Server) checkQuota(ctx context.Context, req any) error {
-	m, ok := req.(proto.Message)
-	if s.cfg.Quota == nil || !ok {
-		return nil
+// Reserve keeps enough space on a member's disk for deletes and compactions. Package reserve documents its methods.
+type Reserve interface {
+	Admit(ctx context.Context, cost int64) (bool, error)
+	Done(cost int64)
+	Reclaim(ctx context.Context) error
+}
+
+// admitGrowth returns an error if the request would add to the store, and there is no space for it. Otherwise it
+// returns the cost that the caller must pass to Reserve.Done, or 0.
+func (s *Server) admitGrowth(ctx context.Context, req any) (reserved int64, err error) {
+	m, _ := req.(proto.Message)
+	cost := kv.Cost(m)
+	if cost == 0 {
+		return 0, nil
 	}
-	if cost := kv.Cost(m); cost == 0 || s.cfg.Quota.Admit(cost) {
+	if err := s.checkQuota(ctx, cost); err != nil || s.cfg.Reserve == nil {
+		return 0, err
+	}
+	// The store would refuse the request too, but only after it has taken space in the log of each member. The read
+	// index shows whether the alarm was disarmed a moment ago.
+	if s.isOutOfSpace() && s.readIndex(ctx) == nil && s.isOutOfSpace() {
+		return 0, rpctypes.ErrGRPCNoSpace
+	}
+	switch ok, err := s.cfg.Reserve.Admit(ctx, cost); {
+	case err != nil:
+		return 0, s.toGRPC(err)
+	case !ok:
+		return 0, rpctypes.ErrGRPCNoSpace
+	}
+	return cost, nil
+}
+
+// isOutOfSpace reports whether the alarm NOSPACE is raised, and no other.
+func (s *Server) isOutOfSpace() bool {
+	alarms := s.cfg.Store.Alarms()
+	return len(alarms) > 0 && !slices.ContainsFunc(alarms, func(a *pb.AlarmMember) bool { return a.GetAlarm() != pb.AlarmType_NOSPACE })
+}
+
+// checkQuota returns an error if the quota has no room for cost bytes. It then also
+// raises the alarm NOSPACE, which makes all members refuse writes.
+func (s *Server) checkQuota(ctx context.Context, cost int64) error {
+	if s.cfg.Quota == nil || s.cfg.Quota.Admit(cost) {
 		return nil
 	}
 	self := uint64(s.cfg.Node.Glance().KnownAs())

@@ -93,6 +93,8 @@ type Config struct {
 	Size func() (total, used int64)
 	// Quota limits the size of the store. Optional.
 	Quota Quota
+	// Reserve refuses puts before the disk is full. Optional.
+	Reserve Reserve
 	// SnapshotBytesPerSecond limits the rate at which all snapshots together are sent
 	// to clients. The default is no limit.
 	SnapshotBytesPerSecond int64

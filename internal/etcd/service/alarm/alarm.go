@@ -83,19 +83,32 @@ func Why(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 	return out
 }
 
+// IsRaised reports whether an alarm about the member id is raised in m's store.
+func IsRaised(m *service.Member, kind pb.AlarmType, id cluster.NodeID) bool {
+	return contains(m.Store.Alarms(), &pb.AlarmMember{Alarm: kind, MemberID: uint64(id)})
+}
+
 // Raise raises an alarm about the member id, unless it is raised already.
 func Raise(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) {
-	a := &pb.AlarmMember{Alarm: kind, MemberID: uint64(id)}
-	if contains(m.Store.Alarms(), a) || m.Node.Status().ClusterID.IsZero() {
+	if IsRaised(m, kind, id) || m.Node.Status().ClusterID.IsZero() {
 		return
 	}
-	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: kind, MemberID: a.MemberID})
-	if err == nil {
-		err = service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
-	}
-	if err != nil {
+	if err := propose(ctx, m, pb.AlarmRequest_ACTIVATE, kind, id); err != nil {
 		m.Log.Warn("an alarm could not be raised and will be retried", "alarm", kind.String(), "err", err)
 	}
+}
+
+// Clear clears an alarm about the member id, and reports whether it is cleared now.
+func Clear(ctx context.Context, m *service.Member, kind pb.AlarmType, id cluster.NodeID) bool {
+	return !IsRaised(m, kind, id) || propose(ctx, m, pb.AlarmRequest_DEACTIVATE, kind, id) == nil
+}
+
+func propose(ctx context.Context, m *service.Member, action pb.AlarmRequest_AlarmAction, kind pb.AlarmType, id cluster.NodeID) error {
+	cmd, err := kv.EncodeAlarm(&pb.AlarmRequest{Action: action, Alarm: kind, MemberID: uint64(id)})
+	if err != nil {
+		return err
+	}
+	return service.Propose(ctx, m.Node, m.RequestTimeout, cmd)
 }
 
 // logChanges logs the alarms that were raised or cleared since the last call, by any

@@ -1,0 +1,90 @@
+package reserve
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/wait"
+)
+
+const (
+	// releasePause is the time between two releases. A waiting write is repeated sooner.
+	releasePause = 250 * time.Millisecond
+	// growDelay is how long after a release the ballast may grow again.
+	growDelay = 5 * time.Second
+	// reloadInterval is the time after which files of the ballast that somebody has deleted are noticed.
+	reloadInterval = time.Minute
+)
+
+// adjustBallast releases a part of the ballast if a write waits for space, and restores it when there is room.
+//
+// Low space alone releases nothing: the program that is filling the disk would take that space too.
+func (r *Reserve) adjustBallast(context.Context) {
+	if r.ballast == nil || time.Since(r.loaded) > reloadInterval {
+		r.ballast, r.loaded = newBallast(r.m.Files(), r.m.DataDir), time.Now()
+	}
+	b, st := r.ballast, r.state.Load()
+	defer func() { r.held.Store(new(b.size())) }()
+	target, sinceRelease := st.ballastTarget(), time.Since(*r.released.Load())
+	released := false
+	switch {
+	case r.releaseAll.Swap(false):
+		released = b.release(b.size())
+	case r.writeWaits(st):
+		r.checks.wake()
+		released = sinceRelease >= releasePause && b.release(r.nextPart())
+	case st.short() || sinceRelease < growDelay || r.m.Node.Glance().ClusterID.IsZero():
+	case b.size().bytes > 2*target.bytes: // the store has shrunk
+		b.release(amount{bytes: b.size().bytes - target.bytes})
+	default:
+		if err := b.grow(target); err != nil {
+			r.m.Log.Debug("the reserve files could not be written", "err", err)
+		}
+	}
+	if released {
+		r.released.Store(new(time.Now()))
+		r.m.Log.Warn("the disk is short of space, so reserve files were deleted", "left", event.Bytes(b.size().bytes))
+	}
+}
+
+// writeWaits reports whether the node can't continue without more space.
+func (r *Reserve) writeWaits(st *state) bool {
+	for _, why := range r.node.Why() {
+		if diagnose.IsDiskFull(why) || st.nearlyFull() && why.Code == event.CodeSnapshotFailed {
+			return true
+		}
+	}
+	return false
+}
+
+// nextPart returns how much of the ballast to release for a write that waits.
+func (r *Reserve) nextPart() (part amount) {
+	s, have := r.measure(), r.ballast.size()
+	target := s.ballastTarget()
+	var keep amount
+	if st := r.state.Load(); st.spared || !st.short() && len(r.m.Node.Status().Members) > 1 {
+		// The cluster goes on writing, and would soon use up everything. One half lets the requests in flight
+		// finish. The other half is kept for a restart or a compaction.
+		keep = amount{target.bytes / 2, target.inodes / 2}
+	}
+	if s.total.inodes > 0 && s.free.inodes < marginInodes && have.inodes > keep.inodes {
+		part.inodes = max(target.inodes/ballastParts, 4)
+	}
+	if s.free.bytes < s.margin().bytes && have.bytes > keep.bytes {
+		part.bytes = max(target.bytes/ballastParts, 1)
+	}
+	return part
+}
+
+// AwaitRoom is called after the node has refused a command because its disk is full. It reports whether the command
+// should be proposed again: the write that waits may not have been repeated yet, or ballast was released. first is
+// the time of the first attempt.
+func (r *Reserve) AwaitRoom(ctx context.Context, first time.Time) bool {
+	if r == nil || r.adjustments.await(ctx) != nil {
+		return false
+	}
+	hope := time.Since(first) < releasePause || time.Since(*r.released.Load()) < 2*releasePause
+	return hope && wait.Sleep(ctx, releasePause/5) == nil
+}

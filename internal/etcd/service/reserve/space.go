@@ -1,0 +1,105 @@
+package reserve
+
+import (
+	"github.com/musterhq/muster/event"
+)
+
+// amount is an amount of disk space.
+type amount struct{ bytes, inodes int64 }
+
+// space is one measurement of a member's disk and store.
+type space struct {
+	total   amount // zero bytes: unknown; zero inodes: the file system has no such limit
+	free    amount
+	ballast amount // held by the ballast, and not part of free
+
+	storeBytes int64 // including unflushed data
+	tables     int64 // files of the store
+	unflushed  int64 // bytes
+	rewriting  int64 // bytes that the store has written for an unfinished rewrite, which the reserve is meant for
+	rewrites   int64 // number of rewrites so far
+}
+
+// marginInodes covers the files of a new log segment, of a flush, and those of a snapshot that are no tables.
+const marginInodes = 24
+
+// margin returns the space that is kept for the log, for flushes, and for the puts in flight.
+func (s space) margin() amount {
+	return amount{min(max(s.total.bytes/16, 2<<20), 64<<20), marginInodes}
+}
+
+// ballastTarget returns the size that the ballast should have. It is enough to flush the store, to take a snapshot,
+// and to rewrite tables that hold mostly history.
+func (s space) ballastTarget() amount {
+	return amount{
+		bytes:  min(2<<20+min(2*s.storeBytes, 48<<20)+s.storeBytes/16, s.total.bytes/8, 512<<20),
+		inodes: min(marginInodes+2*s.tables, s.total.inodes/4, 512),
+	}
+}
+
+// needed returns the size of the reserve, which includes the ballast.
+//
+// Deleted data leaves the disk only when its tables are rewritten, and the old tables stay until the next
+// snapshot. A small store is rewritten in one step, and a large one in many. A snapshot has a hard link to each
+// table, and some file systems count links as inodes. `snapshot save` needs no space; see kv.Store.Export.
+func (s space) needed() amount {
+	rewrite := amount{min(s.storeBytes, 1<<30+s.storeBytes/64), s.tables + min(s.tables, 256)}
+	margin, ballast := s.margin(), s.ballastTarget()
+	return amount{
+		bytes:  margin.bytes + s.unflushed + rewrite.bytes + ballast.bytes,
+		inodes: margin.inodes + rewrite.inodes + ballast.inodes,
+	}
+}
+
+// available returns the space that the member can use.
+func (s space) available() amount {
+	return amount{s.free.bytes + s.ballast.bytes + s.rewriting, s.free.inodes + s.ballast.inodes}
+}
+
+// headroom returns the available space beyond the reserve. It is negative while space is short.
+func (s space) headroom() amount {
+	have, need := s.available(), s.needed()
+	return amount{have.bytes - need.bytes, have.inodes - need.inodes}
+}
+
+// less reports whether a has fewer bytes or fewer inodes than b. It ignores what the file system doesn't limit.
+func (s space) less(a, b amount) bool {
+	return s.total.bytes > 0 && a.bytes < b.bytes || s.total.inodes > 0 && a.inodes < b.inodes
+}
+
+// tight reports whether space is short, or will be soon.
+func (s space) tight() bool { return s.less(s.headroom(), s.margin()) }
+
+// recovered reports whether there is more room than a snapshot can make by shortening the log.
+func (s space) recovered() bool {
+	return !s.less(s.headroom(), amount{3 * s.margin().bytes, marginInodes})
+}
+
+// short reports whether the member has less than its reserve.
+func (s space) short() bool { return s.less(s.headroom(), amount{}) }
+
+// nearlyFull reports whether writes will soon have to wait.
+func (s space) nearlyFull() bool { return s.short() && s.less(s.free, s.margin()) }
+
+// allowance returns how many bytes may be put before the next measurement. A byte takes space in the log, in the
+// store, in the snapshot and in the reserve.
+func (s space) allowance() int64 {
+	if s.total.bytes == 0 {
+		return 1 << 30
+	}
+	const tableBytes = 128 << 10 // of a small table
+	room := s.headroom()
+	if s.total.inodes > 0 && room.inodes < room.bytes/tableBytes {
+		room.bytes = room.inodes * tableBytes
+	}
+	return max(room.bytes/8, s.margin().bytes/8)
+}
+
+// describe returns the available and the needed space as text, in the unit that is short.
+func (s space) describe() (available, needed string) {
+	have, need := s.available(), s.needed()
+	if have.bytes < need.bytes {
+		return event.Bytes(have.bytes), event.Bytes(need.bytes)
+	}
+	return event.Count(int(have.inodes), "inode"), event.Count(int(need.inodes), "inode")
+}

@@ -1,0 +1,271 @@
+package server_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/servertest"
+)
+
+// etcdClientOf returns etcd's client with the endpoints of the hosts.
+func etcdClientOf(t *testing.T, c *servertest.Cluster, hosts ...*servertest.Host) *clientv3.Client {
+	t.Helper()
+	cfg := clientv3.Config{Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithContextDialer(c.Net.Node(servertest.ClientHost).Dial)}}
+	for _, h := range hosts {
+		cfg.Endpoints = append(cfg.Endpoints, h.ClientAddr())
+	}
+	client, err := clientv3.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// putRandom puts a value that can't be compressed.
+func putRandom(ctx context.Context, client *clientv3.Client, key string, size int) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	value := make([]byte, size)
+	rand.Read(value)
+	_, err := client.Put(ctx, key, string(value))
+	return err
+}
+
+// putUntilRefused writes history of a few keys until puts are refused for lack of space. It returns the bytes that
+// were accepted.
+func putUntilRefused(t *testing.T, client *clientv3.Client, writers, size int) (accepted int) {
+	t.Helper()
+	var mu sync.Mutex
+	var group sync.WaitGroup
+	for w := range writers {
+		group.Go(func() {
+			for n := 0; n < 100<<20; n += size {
+				if err := putRandom(t.Context(), client, fmt.Sprint("key/", w), size); err != nil {
+					if !errors.Is(err, rpctypes.ErrNoSpace) {
+						t.Errorf("a put fails with %v, want %v", err, rpctypes.ErrNoSpace)
+					}
+					return
+				}
+				mu.Lock()
+				accepted += size
+				mu.Unlock()
+				time.Sleep(time.Millisecond)
+			}
+			t.Error("no put is refused")
+		})
+	}
+	group.Wait()
+	return accepted
+}
+
+// checkOutOfSpace checks the signals of a cluster that refuses puts.
+func checkOutOfSpace(t *testing.T, client *clientv3.Client, hosts []*servertest.Host) {
+	t.Helper()
+	alarms, err := client.AlarmList(t.Context())
+	if err != nil || len(alarms.Alarms) == 0 || alarms.Alarms[0].Alarm != pb.AlarmType_NOSPACE {
+		t.Fatalf("the alarms are %v, %v; want NOSPACE", alarms, err)
+	}
+	if _, err := hosts[0].Get(t.Context(), "/readyz"); err != nil { // the operator may use a load balancer
+		t.Error(err)
+	}
+	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], event.CodeAlarmNoSpace) {
+		t.Errorf("/health returns %v, and why says %v", err, hosts[0].Server().Why())
+	}
+}
+
+// followRunbook takes the steps that etcd's manual gives for the alarm NOSPACE, and checks that puts work afterwards.
+func followRunbook(t *testing.T, client *clientv3.Client, hosts []*servertest.Host) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	check := func(step string, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("%s: %v; why: %v", step, err, hosts[0].Server().Why())
+		}
+	}
+	saved, err := client.Snapshot(ctx)
+	check("snapshot save", err)
+	_, err = io.Copy(io.Discard, saved)
+	check("snapshot save", errors.Join(err, saved.Close()))
+	deleted, err := client.Delete(ctx, "key/0")
+	check("delete", err)
+	_, err = client.Compact(ctx, deleted.Header.Revision)
+	check("compact", err)
+	for _, h := range hosts {
+		_, err = pb.NewMaintenanceClient(h.Conn()).Defragment(ctx, &pb.DefragmentRequest{})
+		check("defrag", err)
+	}
+	_, err = client.AlarmDisarm(ctx, &clientv3.AlarmMember{})
+	check("alarm disarm", err)
+	for range 6 {
+		check("put", putRandom(ctx, client, "after", 10_000))
+	}
+}
+
+func hasReason(h *servertest.Host, code string) bool {
+	return slices.ContainsFunc(h.Server().Why(), func(r event.Reason) bool { return r.Code == code })
+}
+
+func restartHost(t *testing.T, c *servertest.Cluster, h *servertest.Host) {
+	t.Helper()
+	h.Kill()
+	if err := h.Start(); err != nil {
+		t.Fatal(err)
+	}
+	c.WaitReady(h)
+}
+
+func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
+	const size = 24 << 20
+	for _, tc := range []struct {
+		name             string
+		members, writers int
+		value            int
+		quota, inodes    int64
+	}{
+		{name: "one member", members: 1, writers: 1, value: 50_000},
+		{name: "three members", members: 3, writers: 2, value: 100_000},
+		{name: "many large puts", members: 1, writers: 24, value: 200_000},
+		{name: "quota", members: 1, writers: 1, value: 50_000, quota: size / 4 * 3},
+		{name: "inodes", members: 1, writers: 1, value: 50_000, inodes: 100},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			if tc.members > 1 || tc.quota > 0 || tc.inodes > 0 {
+				depth.Slow(t)
+			}
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				hosts := c.Found(tc.members, func(h *servertest.Host) {
+					h.Config.Limits.QuotaBytes = tc.quota
+					if h.SetCapacity(size, 0); tc.inodes > 0 {
+						h.SetCapacity(1<<30, tc.inodes)
+					}
+				})
+				client := etcdClientOf(t, c, hosts...)
+				for round := range 2 {
+					accepted := putUntilRefused(t, client, tc.writers, tc.value)
+					t.Logf("%d bytes were accepted", accepted)
+					if tc.inodes == 0 && round == 0 && accepted < size/5 {
+						t.Errorf("only %d bytes were accepted on a disk of %d", accepted, size)
+					}
+					if round == 1 && tc.inodes == 0 {
+						restartHost(t, c, hosts[0])
+					} else {
+						checkOutOfSpace(t, client, hosts)
+					}
+					followRunbook(t, client, hosts)
+				}
+			})
+		})
+	}
+}
+
+// takeFreeSpace acts as another program that takes all free bytes or inodes of a host's disk. It returns a function
+// that frees them.
+func takeFreeSpace(t *testing.T, h *servertest.Host, inodes bool) (free func()) {
+	t.Helper()
+	const dir = "/virtual/other"
+	if err := h.Disk().MkdirAll(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	for block := bytes.Repeat([]byte{1}, 4096); ; {
+		f, err := h.Disk().Create(dir + "/" + rand.Text())
+		if err != nil {
+			break
+		}
+		for err == nil && !inodes {
+			_, err = f.Write(block)
+		}
+		if f.Close(); !inodes {
+			break
+		}
+	}
+	return func() {
+		if err := h.Disk().RemoveAll(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
+	for _, tc := range []struct{ inodes, restart bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				hosts := c.Found(1, func(h *servertest.Host) { h.SetCapacity(40<<20, 400) })
+				client := etcdClientOf(t, c, hosts...)
+				for range 100 {
+					if err := putRandom(t.Context(), client, "key/0", 100_000); err != nil {
+						t.Fatal(err)
+					}
+				}
+				lease, err := client.Grant(t.Context(), 600)
+				if err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(2 * time.Second)
+				free := takeFreeSpace(t, hosts[0], tc.inodes)
+				if tc.restart {
+					restartHost(t, c, hosts[0])
+				}
+				putUntilRefused(t, client, 1, 100_000)
+				if _, err := client.KeepAliveOnce(t.Context(), lease.ID); err != nil {
+					t.Errorf("renew: %v", err)
+				}
+				if _, err := client.Revoke(t.Context(), lease.ID); err != nil {
+					t.Errorf("revoke: %v", err)
+				}
+				if !tc.inodes { // a compaction frees too few inodes for the reserve
+					followRunbook(t, client, hosts)
+					putUntilRefused(t, client, 1, 100_000)
+				} else if _, err := client.Delete(t.Context(), "key/0"); err != nil {
+					t.Errorf("delete: %v", err)
+				}
+				free()
+				eventually.NoError(t, "puts work without a disarm", func() error { return putRandom(t.Context(), client, "k", 1) })
+			})
+		})
+	}
+}
+
+// The alarm would stop the puts of the whole cluster, so it is raised only while no quorum has room.
+func TestAlarmFollowsTheQuorum(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, func(h *servertest.Host) { h.SetCapacity(40<<20, 0) })
+		client := etcdClientOf(t, c, hosts...)
+		time.Sleep(2 * time.Second)
+		put := func() error {
+			time.Sleep(3 * time.Second)
+			return putRandom(t.Context(), client, "k", 1)
+		}
+		takeFreeSpace(t, hosts[0], false)
+		if err := put(); err != nil || !hasReason(hosts[0], event.CodeDiskReserve) {
+			t.Fatalf("with one full disk: %v; why: %v", err, hosts[0].Server().Why())
+		}
+		free := takeFreeSpace(t, hosts[1], false)
+		if err := put(); !errors.Is(err, rpctypes.ErrNoSpace) {
+			t.Fatalf("with two full disks: %v", err)
+		}
+		free()
+		if err := put(); err != nil {
+			t.Fatalf("with one full disk again: %v", err)
+		}
+	})
+}

@@ -1,0 +1,151 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/diagnose"
+	"github.com/musterhq/muster/internal/etcd/service"
+	"github.com/musterhq/muster/server/internal/etcdapi"
+)
+
+// obstacle is one cause for which this member can't serve all requests now.
+type obstacle struct {
+	check string // the name by which a health check excludes it
+	alarm bool
+	err   error
+
+	// local is set if other members may not have this obstacle, and requests would fail here. Clients are then sent
+	// to another member, if one can serve them.
+	local bool
+	// unexplained is set if neither the node nor a service has a reason for it.
+	unexplained bool
+}
+
+// The checks to which obstacles belong. An alarm's check is the name of the alarm.
+const (
+	checkStopping     = "not_stopping"
+	checkData         = "data_corruption"
+	checkCluster      = "cluster"
+	checkDisk         = "disk"
+	checkVote         = "vote"
+	checkSerializable = "serializable_read"
+	checkLinearizable = "linearizable_read"
+)
+
+// obstacles returns why this member can't serve now, or nothing if it can. All health checks, `muster why`, the metric
+// muster_serving and the client port follow from it. It does not block.
+func (s *Server) obstacles() (out []obstacle) {
+	add := func(o obstacle) {
+		if o.err != nil {
+			out = append(out, o)
+		}
+	}
+	st, why := s.node.Status(), s.nodeWhy()
+	self, _ := st.Member(st.Self.ID)
+	because := func(text string) error {
+		if len(why) > 0 {
+			text += ": " + why[0].Text
+		}
+		return errors.New(text)
+	}
+
+	for _, a := range s.store.Alarms() {
+		name := a.GetAlarm().String()
+		add(obstacle{check: name, alarm: true, err: errors.New("ALARM " + name)}) // as in etcd
+	}
+	if name := pb.AlarmType_NOSPACE.String(); s.reserve.Refuses() {
+		add(obstacle{check: name, alarm: true, err: errors.New("ALARM " + name)}) // it is about to be raised
+	}
+	add(obstacle{check: checkData, err: s.services.CheckData(), local: true})
+	add(obstacle{check: checkCluster, err: etcdapi.CheckCluster(why)})
+
+	// A stall is reported until the disk has been quick for a while. Clients are sent away only while the member lags.
+	switch {
+	case slices.ContainsFunc(why, diagnose.IsDiskFull):
+		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is full"), local: true})
+	case s.reserve.WillFill():
+		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is almost full"), local: true})
+	case self.DiskStalled > 0:
+		cutOff := st.Leader != 0 && s.node.Glance().Leader == 0
+		add(obstacle{check: checkDisk, err: fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled)), local: cutOff})
+	case self.ApplyStalled > 0:
+		add(obstacle{check: checkDisk, err: fmt.Errorf("the store has been stalled for %s", event.Span(self.ApplyStalled))})
+	}
+
+	switch {
+	case st.ClusterID.IsZero():
+		err := because("not a member of a cluster yet")
+		add(obstacle{check: checkSerializable, err: err})
+		add(obstacle{check: checkLinearizable, err: err, local: true})
+	case s.store.Migration().Incomplete():
+		add(obstacle{check: checkLinearizable, err: errors.New("the migration has not copied all data of etcd yet")})
+	case st.Leader == 0:
+		add(obstacle{check: checkLinearizable, err: because("RAFT NO LEADER")}) // as in etcd
+	}
+	if due := s.redirect.due.Load(); st.Applied < due {
+		err := fmt.Errorf("it has applied the log up to index %d, and another member had applied index %d more than %s ago",
+			st.Applied, due, event.Span(s.redirect.maxLag().Milliseconds()))
+		add(obstacle{check: checkLinearizable, err: err, local: true, unexplained: true})
+	}
+
+	// An operator who saw this member healthy would stop the next one, and the cluster would lose its quorum.
+	if self.DueToVote || st.Joint && self.Replaces != 0 {
+		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
+	}
+	if s.leaving.Load() {
+		add(obstacle{check: checkStopping, err: errors.New("the server is stopping"), unexplained: s.node.Err() == nil})
+	}
+	return out
+}
+
+// firstObstacle returns the error of the first obstacle for which counts returns true, or nil.
+func (s *Server) firstObstacle(counts func(obstacle) bool) error {
+	all := s.obstacles()
+	if i := slices.IndexFunc(all, counts); i >= 0 {
+		return all[i].err
+	}
+	return nil
+}
+
+// makesUnready reports whether clients should use another member because of o. The alarm NOSPACE is raised on all
+// members, and only clients can end it.
+func (o obstacle) makesUnready() bool { return o.check != pb.AlarmType_NOSPACE.String() }
+
+// isServing reports whether clients should use this member.
+func (s *Server) isServing() bool {
+	return s.isCaughtUp() && s.firstObstacle(obstacle.makesUnready) == nil
+}
+
+// isCaughtUp reports whether this member has caught up with a leader since it was started.
+func (s *Server) isCaughtUp() bool {
+	select {
+	case <-s.begun:
+		return true
+	default:
+		return false
+	}
+}
+
+// servingService returns the service that reports the obstacles.
+func (s *Server) servingService() service.Service {
+	return service.Service{
+		Why: func() (reasons []event.Reason) {
+			if err := s.firstObstacle(func(o obstacle) bool { return o.unexplained }); err != nil {
+				reasons = append(reasons, diagnose.NotServing(err))
+			}
+			return reasons
+		},
+		Gauges: func(gauge service.Gauge) {
+			serving := 0.0
+			if s.isServing() {
+				serving = 1
+			}
+			gauge("muster_serving", "1 if clients should use this member, and 0 otherwise.", serving)
+		},
+	}
+}

@@ -1,0 +1,164 @@
+package server_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/servertest"
+)
+
+// failedRequests makes requests of each kind, and returns the errors.
+func failedRequests(t *testing.T, client *clientv3.Client, rounds, size int) (failed []error) {
+	t.Helper()
+	for i := range rounds {
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		note := func(what string, err error) {
+			if err != nil {
+				failed = append(failed, fmt.Errorf("%s %d: %w", what, i, err))
+			}
+		}
+		note("put", putRandom(ctx, client, "key", size))
+		_, err := client.Txn(ctx).Then(clientv3.OpPut("other", "v")).Commit()
+		note("txn", err)
+		_, err = client.Get(ctx, "other")
+		note("get", err)
+		lease, err := client.Grant(ctx, 600)
+		if note("grant", err); err == nil {
+			_, err = client.KeepAliveOnce(ctx, lease.ID)
+			note("renew", err)
+		}
+		cancel()
+		time.Sleep(50 * time.Millisecond)
+	}
+	return failed
+}
+
+// checkServing checks that all signals of a member agree on whether it serves.
+func checkServing(ctx context.Context, h *servertest.Host, want bool) error {
+	_, health := h.Get(ctx, "/health")
+	_, ready := h.Get(ctx, "/readyz")
+	metrics, _ := h.Get(ctx, "/metrics")
+	grpcHealth, _ := healthpb.NewHealthClient(h.Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
+	_, put := pb.NewKVClient(h.Conn()).Put(ctx, &pb.PutRequest{Key: []byte("probe")})
+	for signal, got := range map[string]bool{
+		"/health": health == nil, "/readyz": ready == nil, "muster_serving": strings.Contains(metrics, "\nmuster_serving 1"),
+		"gRPC health": grpcHealth.GetStatus() == healthpb.HealthCheckResponse_SERVING, "a put": put == nil,
+	} {
+		if got != want {
+			return fmt.Errorf("%s of %s says %v; why: %v", signal, h.Name, got, h.Server().Why())
+		}
+	}
+	if !want && (len(h.Server().Why()) == 0 || status.Code(put) != codes.Unavailable) {
+		return fmt.Errorf("%s refuses a put with %w; why: %v", h.Name, put, h.Server().Why())
+	}
+	return nil
+}
+
+func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
+	for _, role := range []string{"follower", "leader"} {
+		t.Run(role, func(t *testing.T) {
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				hosts := c.Found(3, func(h *servertest.Host) { h.SetCapacity(100<<20, 0) })
+				client, full := etcdClientOf(t, c, hosts...), c.Leader()
+				if role == "follower" {
+					full = c.Followers()[0]
+				}
+				time.Sleep(2 * time.Second)
+				u, _ := full.Disk().Usage(servertest.DataDir)
+				full.SetCapacity(int64(u.Total-u.Free), 0)
+				if failed := failedRequests(t, client, 100, 50_000); len(failed) > 0 {
+					t.Errorf("failed: %v", failed)
+				}
+				if err := checkServing(t.Context(), full, false); err != nil {
+					t.Error(err)
+				}
+				full.SetCapacity(100<<20, 0)
+				eventually.NoError(t, "it serves again", func() error { return checkServing(t.Context(), full, true) })
+			})
+		})
+	}
+}
+
+func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
+	for name, slow := range map[string]func(*servertest.Host, time.Duration){
+		"disk":    (*servertest.Host).SetSyncDelay,
+		"applier": (*servertest.Host).SetApplyDelay,
+	} {
+		for _, role := range []string{"follower", "leader"} {
+			t.Run(name+" of the "+role, func(t *testing.T) {
+				servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+					hosts := c.Found(3, nil)
+					client, stalled, working := etcdClientOf(t, c, hosts...), c.Leader(), c.Followers()[0]
+					if role == "follower" {
+						stalled, working = working, stalled
+					}
+					watch, err := pb.NewWatchClient(stalled.Conn()).Watch(t.Context())
+					if err != nil {
+						t.Fatal(err)
+					}
+					slow(stalled, 2*time.Minute)
+					if err := putRandom(t.Context(), etcdClientOf(t, c, working), "key", 1); err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(4 * time.Second)
+					if err := checkServing(t.Context(), stalled, false); err != nil {
+						t.Fatal(err)
+					}
+					if _, err := watch.Recv(); status.Code(err) != codes.Unavailable {
+						t.Errorf("the watch ends with %v", err)
+					}
+					if failed := failedRequests(t, client, 10, 1); len(failed) > 0 {
+						t.Errorf("failed: %v", failed)
+					}
+					slow(stalled, 0)
+					time.Sleep(2 * time.Minute)
+					eventually.NoError(t, "it serves again", func() error { return checkServing(t.Context(), stalled, true) })
+				})
+			})
+		}
+	}
+}
+
+func TestSlowJoinFailsNoRequest(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, func(h *servertest.Host) { h.Config.Node.SnapshotSendBytesPerSecond = 10_000 })
+		if err := putRandom(t.Context(), etcdClientOf(t, c, hosts...), "large", 1<<20); err != nil {
+			t.Fatal(err)
+		}
+		joiner := c.Add()
+		if err := joiner.Start(); err != nil {
+			t.Fatal(err)
+		}
+		if failed := failedRequests(t, etcdClientOf(t, c, c.Hosts()...), 10, 1); len(failed) > 0 {
+			t.Errorf("failed: %v", failed)
+		}
+		if err := checkServing(t.Context(), joiner, false); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// No other member would be faster, so the requests must wait.
+func TestNobodyIsSentAwayWhileAllMembersAreSlow(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, nil)
+		for _, h := range hosts {
+			h.SetApplyDelay(4 * time.Second)
+		}
+		for _, h := range hosts {
+			if _, err := pb.NewKVClient(h.Conn()).Put(t.Context(), &pb.PutRequest{Key: []byte("k")}); err != nil {
+				t.Errorf("%s: %v", h.Name, err)
+			}
+		}
+	})
+}
