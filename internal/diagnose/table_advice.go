@@ -42,7 +42,6 @@ func Fix(code wire.RefusalCode, name string) Advice {
 var fixes = map[wire.RefusalCode]string{
 	wire.RefusedGenerationConflict: "keep one of the two clusters: stop all members of the other, and start each with " +
 		emptyAndJoin + "; what was acknowledged there is lost",
-	wire.RefusedDiverged:      "keep all data directories, and run `muster why` at {name}",
 	wire.RefusedFeature:       "start {name} with the release that the other members run",
 	wire.RefusedToken:         "start all nodes of the cluster with the same token (--join-token-file)",
 	wire.RefusedOldGeneration: oldGeneration,

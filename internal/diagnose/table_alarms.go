@@ -15,10 +15,10 @@ var (
 		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](event.CodeAlarmCorrupt,
 		"no member takes writes: {member} holds other data than the others (alarm CORRUPT)",
-		"make sure that all other voters run; then stop {member}, start it under the same name with "+
+		"make sure that all other voters run; then stop {member}, keep a copy of its data directory, start it under the same name with "+
 			emptyAndJoin+", wait until it has replaced the old member, and run `muster alarm disarm`")
 	AlarmCorruptNeeded = reason[func(member string, id cluster.NodeID) Reason](event.CodeAlarmCorrupt, "",
-		"the quorum needs {member}, so run `muster remove {ID} --below-floor` while it still runs; then start it "+
+		"the quorum needs {member}, so run `muster remove {ID} --below-floor` while it still runs; then keep a copy of its data directory, start it "+
 			"with "+emptyAndJoin+", and run `muster alarm disarm`")
 	AlarmCorruptLast = reason[func(member string) Reason](event.CodeAlarmCorrupt, "",
 		"{member} is the only voter, so keep its data directory. If its data is right, run `muster alarm "+
