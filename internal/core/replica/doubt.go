@@ -202,7 +202,7 @@ func (r *Replica) countGrant(m *raftpb.Message) {
 	if !r.mayCountDoubtful(r.conf.GetVoters()) || !r.mayCountDoubtful(r.conf.GetVotersOutgoing()) {
 		return
 	}
-	for _, id := range slices.Sorted(maps.Keys(d.grants)) {
+	for _, id := range slices.Sorted(maps.Keys(d.grants)) { // order-free: sorted
 		if g := d.grants[id]; markOf(g) != sureVote {
 			_ = r.raft.Step(g) // raft ignores a vote that it has counted before
 		}
