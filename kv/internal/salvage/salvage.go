@@ -81,10 +81,10 @@ func (s *salvager) lose(keys span, cause error) {
 	s.lost, s.damage = append(s.lost, keys), append(s.damage, cause)
 }
 
-// lostIn reports whether a record in [lower, upper) may be lost.
+// lostIn reports whether a record between lower and upper, which are no keys themselves, may be lost.
 func (s *salvager) lostIn(lower, upper []byte) bool {
 	return slices.ContainsFunc(s.lost, func(l span) bool {
-		return bytes.Compare(l.from, upper) < 0 && bytes.Compare(lower, l.to) <= 0
+		return bytes.Compare(l.from, upper) < 0 && bytes.Compare(lower, l.to) < 0
 	})
 }
 
