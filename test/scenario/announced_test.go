@@ -96,7 +96,7 @@ func TestTransferToStandby(t *testing.T) {
 					t.Fatal(err)
 				}
 				added := c.Join(ctx, "new")
-				time.Sleep(time.Minute)
+				time.Sleep(shortened(time.Minute))
 				if n := len(voters(old)); n != size {
 					t.Fatalf("%d members vote before the transfer", n)
 				}
@@ -104,7 +104,7 @@ func TestTransferToStandby(t *testing.T) {
 				if err := old.Transfer(ctx, id(added)); err != nil || time.Since(began) >= time.Second {
 					t.Fatalf("the transfer returned %v after %v", err, time.Since(began))
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(shortened(time.Minute))
 				if s := added.Status(); s.Leader != id(added) || len(voters(added)) != min(size+1, 5) {
 					t.Fatalf("%s leads, and the voters are %v", s.Leader, voters(added))
 				}

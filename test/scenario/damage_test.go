@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/statemachine"
@@ -220,7 +221,11 @@ func TestAnyDamageHeals(t *testing.T) {
 			if c.rand.IntN(2) == 0 {
 				c.dropOldLog()
 			}
-			for _, how := range []string{"flip", "truncate", "delete"} {
+			harms := []string{"flip", "truncate", "delete"}
+			if !depth.Full() {
+				harms = harms[seed%len(harms):][:1]
+			}
+			for _, how := range harms {
 				c.write(5)
 				c.checkHeals(c.Running()[c.rand.IntN(4)], kind, how, c.rand.IntN(2) == 0)
 			}

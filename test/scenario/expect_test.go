@@ -92,7 +92,7 @@ func TestOtherExpectationsDontFound(t *testing.T) {
 			}
 		}})
 		c.Start()
-		time.Sleep(time.Minute)
+		time.Sleep(shortened(time.Minute))
 		for _, name := range c.Running() {
 			checkNoCluster(t, c.Member(name))
 			if !why(c.Member(name), "expect_differs") {
@@ -121,7 +121,7 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 			return all[i-1 : i]
 		})
 		c.Start("n1", "n2")
-		time.Sleep(time.Minute)
+		time.Sleep(shortened(time.Minute))
 		checkNoCluster(t, c.Member("n1"))
 		checkNoCluster(t, c.Member("n2"))
 		c.Start("n3", "n4")

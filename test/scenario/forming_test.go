@@ -48,13 +48,13 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 		}})
 		c.Start("j1", "j2")
 		for range depth.Share(10) {
-			time.Sleep(time.Minute)
+			time.Sleep(shortened(time.Minute))
 			checkNoCluster(t, c.Member("j1"))
 			checkNoCluster(t, c.Member("j2"))
 		}
 		lonely = false
 		c.Restart("j1")
-		time.Sleep(time.Minute)
+		time.Sleep(shortened(time.Minute))
 		checkNoCluster(t, c.Member("j1"))
 		c.Restart("j2")
 		c.Start()
@@ -76,9 +76,9 @@ func TestThreeNodeFormationTimesOut(t *testing.T) {
 				inVirtualTime(t, func(t *testing.T) {
 					c := mustertest.New(t, mustertest.Options{})
 					c.Start(order[0])
-					time.Sleep(gaps[0])
+					time.Sleep(shortened(gaps[0]))
 					c.Start(order[1])
-					time.Sleep(gaps[1])
+					time.Sleep(shortened(gaps[1]))
 					for _, name := range c.Running() {
 						checkNoCluster(t, c.Member(name))
 					}
@@ -128,7 +128,7 @@ func TestMinorityPartitionDuringFormation(t *testing.T) {
 					c.Isolate(lone)
 				}
 				c.Start()
-				time.Sleep(shortened(2 * time.Minute))
+				time.Sleep(depth.Pick(6*time.Second, 2*time.Minute))
 				if step == 0 {
 					for _, name := range c.Running() {
 						checkNoCluster(t, c.Member(name))

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,6 +29,7 @@ import (
 
 func TestMain(m *testing.M) {
 	ramdisk.Use()
+	debug.SetGCPercent(400) // the heap is small, so the default collects all the time
 	goleak.VerifyTestMain(m)
 }
 

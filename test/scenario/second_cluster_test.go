@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
 )
@@ -178,7 +179,16 @@ func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
 				c.Start("n1")
 				c.Ready(t.Context(), "n1")
 				c.Heal()
-				for range 2 { // the reports return after the newcomer was down
+				rounds := 2 // the reports return after the newcomer was down
+				if name != "plain" {
+					rounds = depth.Pick(1, 2) // each probe costs a handshake
+				}
+				for round := range rounds {
+					if round > 0 {
+						c.Crash("n1")
+						time.Sleep(12 * time.Second)
+						c.Start("n1")
+					}
 					time.Sleep(12 * time.Second)
 					for _, name := range c.Running() {
 						m := c.Member(name)
@@ -187,9 +197,6 @@ func TestFounderThatFoundedAgainReportsIt(t *testing.T) {
 							t.Fatalf("%s reports %v", name, m.Why())
 						}
 					}
-					c.Crash("n1")
-					time.Sleep(12 * time.Second)
-					c.Start("n1")
 				}
 				c.Wipe("n1")
 				c.Start("n1")

@@ -67,7 +67,7 @@ func TestCertificateExpiresDuringJoin(t *testing.T) {
 		c.Until(ctx, "the leader says that n4's has", func() bool {
 			return why(c.Leader(ctx), "tls_certificate_expired", "CN=n4", since)
 		})
-		time.Sleep(time.Minute)
+		time.Sleep(shortened(time.Minute))
 		if s := n4.Status(); s.Applied != 0 {
 			t.Fatalf("n4 has caught up without a valid certificate: applied %d", s.Applied)
 		}

@@ -31,7 +31,7 @@ func TestJoinToken(t *testing.T) {
 				return false
 			})
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(shortened(time.Minute))
 		if s := c.Member("n1").Status(); s.Stage == "member" {
 			t.Fatalf("a cluster was founded with a node that has another token: %+v", s)
 		}

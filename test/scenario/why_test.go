@@ -102,7 +102,7 @@ func TestClockSkew(t *testing.T) {
 				s.ahead.Store(int64(c.ahead))
 				joinStranger(t, cl, s, cl.Leader(ctx).Name)
 				if c.words == "" {
-					time.Sleep(3 * time.Minute)
+					time.Sleep(shortened(3 * time.Minute))
 					if why(cl.Leader(ctx), "clock_skew") {
 						t.Fatalf("%+v", cl.Leader(ctx).Why())
 					}
