@@ -57,6 +57,7 @@ func again(t *testing.T) bool {
 		return true
 	}
 	needRoot(t, "ip")
+	t.Parallel() // each has its own network, and mostly waits
 	if out, err := inNamespace("first", t.Name()).CombinedOutput(); err != nil {
 		t.Errorf("in a network namespace: %v\n%s", err, out)
 	}
