@@ -52,7 +52,8 @@ RACE_SKIP := $(call depth,Advice|Screens|Crash|PowerLoss|Every|BitFlips|Model|Me
 # and runs only the scenarios and the tests of processes that do many things at once.
 RACE_SCENARIOS := $(call depth,Outcomes|Close|Growth|Lead|Transfer|Restarts|Compacted|NotSent|PeerTLS|Overloaded|Ask,.)
 RACE_PROCESSES := $(call depth,Load|Linearizable|Outlive,Load|Linearizable|Outlive|Restarts|Snapshot|Disk)
-RACE_TEST := CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 30m
+# By default, each program with the race detector sleeps for a second before it exits.
+RACE_TEST := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -vet=off -timeout 30m
 
 .PHONY: race
 race: ## run the tests under the race detector, where it can find something
@@ -140,12 +141,22 @@ explore: ## visit all states that a few forming nodes can reach (deep: more node
 	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
 		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
 
-# The tests that call depth.Slow.
-SLOW := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E3
+# The tests that call depth.Slow. The first list runs at full depth. The second has the exact names of
+# tests that repeat a quicker test, with real processes or with older releases; it runs at the usual depth.
+SLOW := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3
+SLOW_REPEATS := RollingUpgrade AllAddressesChange AllDisksWipedButAPin CertificateExpiresDuringJoin \
+	DamagedLeaderAndReplacedMember DifferingMemberIsReportedByDefault DiscoveryReturnsSelfOrPart \
+	EmptyLogJoiner FirstAppendLostConnectionNotUp ForceNewClusterThenOldNodesReturn JoinerBootstrapsItself \
+	LateNodeMeetsFormedCluster LogCompactedNeedsSnapshot MinorityPartitionDuringFormation \
+	NamesakeDoesNotRemoveMember OpenRosterSplit2of4 PowerLossDuringConfChange RemovedNodeComesBack \
+	RestoreOfDifferentData RestoredBackupOrClonedDisk RevokedTokenFoundsNoSecondCluster \
+	SnapshotStreamCutOrReportLost ThreeNodeFormationTimesOut TwoClustersMeet TwoWipedWhileTheThirdIsDown \
+	WipedBesideOneThatIsBehind WipedSingleFounder WrongClusterContact
 
 .PHONY: slow
 slow: ## the tests with real processes that are too slow for `go test ./...`
 	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m ./test/process ./test/forks ./test/released -run '^Test($(SLOW))'
+	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m ./test/process -run "^Test($$(echo $(SLOW_REPEATS) | tr ' ' '|'))$$"
 
 .PHONY: advice
 advice: ## follow each piece of advice of `muster why` (the quick tests follow a quarter)

@@ -35,7 +35,10 @@ func TestE1TwoOfThreeWiped(t *testing.T) {
 	comesOutRight(t, "E1")
 }
 
-func TestE2SixWhereThreeWereExpected(t *testing.T) { comesOutRight(t, "E2") }
+func TestE2SixWhereThreeWereExpected(t *testing.T) {
+	depth.Slow(t)
+	comesOutRight(t, "E2")
+}
 
 func TestE3WipedBesideOneThatIsBehind(t *testing.T) {
 	depth.Slow(t)

@@ -4,12 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
 // All members restart at new addresses, with the new addresses as seeds. They must find
 // each other and remain the same cluster.
 func TestAllAddressesChange(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	id := ready(t, ms...)

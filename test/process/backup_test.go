@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // copyDir copies the data directory of a member that is down.
@@ -37,6 +39,7 @@ func untrusted(t *testing.T, m *member) {
 // start again. The cluster loses nothing. A clone of the directory on another machine is
 // also refused, and the original member keeps running.
 func TestRestoredBackupOrClonedDisk(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	l := leader(t, ms)

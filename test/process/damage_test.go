@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -104,6 +105,7 @@ func withTables(t *testing.T, ms []*member, flags ...string) {
 }
 
 func TestDamagedLeaderAndReplacedMember(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	withTables(t, ms, noScrub)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 	"github.com/musterhq/muster/server"
 )
@@ -28,6 +29,7 @@ func exportsMetric(t *testing.T, m *member, text string) {
 // Without any flag and without further writes, a member that has one revision too many is
 // reported. The other members go on serving.
 func TestDifferingMemberIsReportedByDefault(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	put(t, dial(t, ms...), "a", "1")

@@ -14,6 +14,7 @@ import (
 // CAs. A node whose system trusts a different CA can't join. The file also has unknown keys
 // and sets a log file.
 func TestCertificatesOfAPublicAuthority(t *testing.T) {
+	t.Parallel()
 	ca, ms, dir := testcert.New(t, "public"), named(t, 3), t.TempDir()
 	list := strings.ReplaceAll(initialCluster(ms...), "http://", "https://")
 	start := func(m *member, list string) {

@@ -56,6 +56,7 @@ func says(t *testing.T, code string, ms ...*member) {
 // Four nodes that expect three founders are partitioned two and two. Neither side founds a
 // cluster. After the partition heals, all four are in one cluster.
 func TestOpenRosterSplit2of4(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	l := newLAN(t)
 	var seeds []string
@@ -121,6 +122,7 @@ func TestMoreNodesThanExpected(t *testing.T) {
 // A cluster forms even if discovery returns a node's own address, a partial list or a dead
 // address, as long as the lists together connect the nodes.
 func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	var ms []*member
 	for i := range 5 {
@@ -154,6 +156,7 @@ func TestDiscoveryReturnsSelfOrPart(t *testing.T) {
 // Two clusters with the same name meet through a seed list. They don't merge, and both
 // report the conflict.
 func TestTwoClustersMeet(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	a, b := newMember(t, "a", "--single"), newMember(t, "b", "--single")
 	a.start()

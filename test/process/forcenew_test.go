@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	lib "github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // inspect runs `muster recover inspect` on a stopped member and returns the result.
@@ -24,6 +25,7 @@ func (m *member) inspect() lib.Inspection {
 // survivor, which keeps all its acknowledged keys. Members that return with their old disks
 // are refused and exit, and their data is not merged. After a wipe they can join.
 func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 5)
 	for _, m := range ms {

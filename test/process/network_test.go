@@ -11,6 +11,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 func tryPut(c *clientv3.Client, key, value string) bool {
@@ -23,6 +25,7 @@ func tryPut(c *clientv3.Client, key, value string) bool {
 // A snapshot stream that is cut again and again goes on where it stopped, and
 // the joiner gets there.
 func TestSnapshotStreamCutOrReportLost(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
 	n1.start("--snapshot-send-rate", "4194304")
@@ -120,6 +123,7 @@ func (l *lan) heal(n int) { run(l.t, "ip", "link", "set", l.link(n), "master", l
 // While one founder is cut off nothing forms, on either side; healing gives
 // one cluster.
 func TestMinorityPartitionDuringFormation(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	l := newLAN(t)
 	third := l.addr(3) + ":2380"

@@ -5,12 +5,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // All founders lose their disks and restart with the same flags. One founder's pin file,
 // which records the old cluster ID, prevents a second cluster, and `muster why` names the
 // file. Once the file is deleted, a new cluster forms.
 func TestAllDisksWipedButAPin(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	pin := filepath.Join(t.TempDir(), "pin")

@@ -23,6 +23,7 @@ var quick = []string{"--heartbeat-interval", "30ms", "--election-timeout", "300m
 // configuration is always one that the cluster had decided on, the same
 // everywhere, and no acknowledged write is lost.
 func TestPowerLossDuringConfChange(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	for len(ms) < 5 {

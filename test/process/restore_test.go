@@ -142,6 +142,7 @@ func TestRestoreWhileOldMembersRun(t *testing.T) {
 }
 
 func TestRestoreOfDifferentData(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	files, ms := snapshotsOf(t, "monday", "tuesday"), founders(t, 3)
 	for _, m := range ms[:2] {

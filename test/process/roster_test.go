@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // memberID returns the ID of a running member.
@@ -126,6 +127,7 @@ func TestVoterBehindFirewallIsReplaced(t *testing.T) {
 // A second node with a member's name is reported, and waits for dead-after while the member is
 // stopped. Even after that, the member can return with its disk.
 func TestNamesakeDoesNotRemoveMember(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {

@@ -7,10 +7,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // A node told to join never founds, however long nobody answers.
 func TestJoinerBootstrapsItself(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
 	n2 := newMember(t, "n2", "--join-only", "--seeds", n1.peer)
@@ -31,6 +34,7 @@ func TestJoinerBootstrapsItself(t *testing.T) {
 
 // Any start order, with pauses: one cluster, and nothing before all are there.
 func TestThreeNodeFormationTimesOut(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	order := rand.Perm(3)
 	t.Logf("start order %v", order)
@@ -59,6 +63,7 @@ func TestThreeNodeFormationTimesOut(t *testing.T) {
 // The very first messages to a new member meet no connection yet. It catches
 // up all the same, and with no further proposal.
 func TestFirstAppendLostConnectionNotUp(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := startSingle(t, "n1")
 	ready(t, n1)
@@ -92,6 +97,7 @@ func same(t *testing.T, a, b *member) {
 
 // Leader at index 3 or later, joiner at 0, no snapshot taken yet.
 func TestEmptyLogJoiner(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	c := dial(t, ms...)
@@ -109,6 +115,7 @@ func TestEmptyLogJoiner(t *testing.T) {
 // A node that comes late to a formed cluster, with the founders' flags, joins
 // it; also one that sits at a seed's address with a wiped disk.
 func TestLateNodeMeetsFormedCluster(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	id := ready(t, ms...)
@@ -121,6 +128,7 @@ func TestLateNodeMeetsFormedCluster(t *testing.T) {
 
 // Two clusters with different names, and two with the same, never mix.
 func TestWrongClusterContact(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	red := newMember(t, "red", "--single", "--cluster", "red")
 	blue := newMember(t, "blue", "--single", "--cluster", "blue")
@@ -152,6 +160,7 @@ func TestWrongClusterContact(t *testing.T) {
 // A removed node is told, ends with its own exit code, and refuses to start
 // again on that directory. An empty one lets it join as a new member.
 func TestRemovedNodeComesBack(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	l := leader(t, ms)
@@ -246,6 +255,7 @@ func TestRemoveLeaderSelfLastVoter(t *testing.T) {
 // others are started again before it comes back: otherwise the leader's queued messages
 // might contain all the missing entries.
 func TestLogCompactedNeedsSnapshot(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {

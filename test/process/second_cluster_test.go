@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	lib "github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -30,6 +31,7 @@ func (m *member) statusCode(path string) int {
 // The founder of a cluster is wiped and started with the same flags, first while the other
 // members are down, and then while they run.
 func TestWipedSingleFounder(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1")
 	n2, n3 := newMember(t, "n2", "--join-only", "--seeds", n1.peer), newMember(t, "n3", "--join-only", "--seeds", n1.peer)
@@ -109,6 +111,7 @@ func TestAddressOfMemberOfEarlierRelease(t *testing.T) {
 }
 
 func TestRevokedTokenFoundsNoSecondCluster(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	token, file := lib.NewToken(0), filepath.Join(t.TempDir(), "token")
 	info, err := lib.ParseToken(token)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -20,6 +21,7 @@ func (m *member) certify(ca *testcert.Authority) testcert.Pair {
 // the join continues without a restart once the file is renewed. Nodes with a certificate
 // from another CA, or without TLS, are refused.
 func TestCertificateExpiresDuringJoin(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ca, foreign := testcert.New(t, "ca"), testcert.New(t, "foreign")
 	ms := founders(t, 3)

@@ -119,7 +119,12 @@ func TestMixedVersions(t *testing.T) {
 // holds the same as the others after writes of every kind.
 func TestRollingUpgrade(t *testing.T) {
 	for _, release := range testproc.Releases {
-		t.Run(string(release), func(t *testing.T) { rollingUpgrade(t, release) })
+		t.Run(string(release), func(t *testing.T) {
+			if release != testproc.LastRelease {
+				depth.Slow(t)
+			}
+			rollingUpgrade(t, release)
+		})
 	}
 }
 
@@ -260,7 +265,7 @@ func newWriter(t *testing.T, ms ...*member) *writer {
 			if err == nil {
 				w.acked.Add(1)
 			}
-			time.Sleep(5 * time.Millisecond) // so that all keys can be read in the end
+			time.Sleep(depth.Pick(25*time.Millisecond, 5*time.Millisecond)) // so that all keys can be read in the end
 		}
 	}()
 	return w

@@ -67,6 +67,7 @@ func unavailable(t *testing.T, ms ...*member) {
 // the same flags, while the third is down. No second cluster comes of it, and
 // when the third is back nothing is merged and its data is there.
 func TestTwoWipedWhileTheThirdIsDown(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	id := ready(t, ms...)
@@ -110,6 +111,7 @@ func TestTwoWipedWhileTheThirdIsDown(t *testing.T) {
 // member, these two must be unavailable rather than serve incomplete data. Once the third
 // member is back, every acknowledged key is present.
 func TestWipedBesideOneThatIsBehind(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	a, b, c := ms[0], ms[1], ms[2]

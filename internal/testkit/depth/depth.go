@@ -36,10 +36,10 @@ func Share(n int) int {
 	return n
 }
 
-// Slow skips a test unless tests run at full depth. `make slow` lists such tests, so that CI
-// still runs them.
+// Slow skips a test unless tests run at full depth, or TEST_SLOW is set in the environment. The Makefile lists
+// such tests for `make slow`, so that CI still runs them.
 func Slow(t interface{ Skip(...any) }) {
-	if !Full() {
-		t.Skip("slow: `make slow` runs it")
+	if !Full() && os.Getenv("TEST_SLOW") == "" {
+		t.Skip("slow: `make slow` or TEST_SLOW=1 runs it")
 	}
 }
