@@ -143,7 +143,7 @@ explore: ## visit all states that a few forming nodes can reach (deep: more node
 
 # The tests that call depth.Slow. The first list runs at full depth. The second has the exact names of
 # tests that repeat a quicker test, with real processes or with older releases; it runs at the usual depth.
-SLOW := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3
+SLOW := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3|RunbookOnAFullVolume|OneFullDiskFailsNoPut
 SLOW_REPEATS := RollingUpgrade AllAddressesChange AllDisksWipedButAPin CertificateExpiresDuringJoin \
 	DamagedLeaderAndReplacedMember DifferingMemberIsReportedByDefault DiscoveryReturnsSelfOrPart \
 	EmptyLogJoiner FirstAppendLostConnectionNotUp ForceNewClusterThenOldNodesReturn JoinerBootstrapsItself \
