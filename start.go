@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/core/formation"
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/certs"
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node"
@@ -61,6 +62,7 @@ func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node
 	}
 	s := &starting{cfg: cfg, machine: machine, fs: fs, room: diskio.NewRoom(), timeline: timeline.FromContext(ctx)}
 	s.peerPort, s.clock = peerPort, clock.FromContext(ctx)
+	s.descriptors = descriptors.FromContext(ctx)
 	slow := time.AfterFunc(slowStart, func() {
 		text := fmt.Sprintf("the data directory has not been opened for %s: its disk may have stalled", slowStart)
 		cfg.Logger.Warn(text, "data_dir", cfg.DataDir)
@@ -93,8 +95,9 @@ type starting struct {
 	state   member.State // as the data directory had it before any repair
 	closers []io.Closer  // in the order in which they were opened
 
-	peerPort *certs.Port        // nil without Config.PeerTLS
-	timeline *timeline.Timeline // nil unless the server traces requests
+	descriptors *descriptors.Pool
+	peerPort    *certs.Port        // nil without Config.PeerTLS
+	timeline    *timeline.Timeline // nil unless the server traces requests
 }
 
 // undo closes everything that Start has opened, after Start has failed.
@@ -206,7 +209,7 @@ func (s *starting) nodeConfig() node.Config {
 		SnapshotRate: cfg.SnapshotSendBytesPerSecond, MaxCommandBytes: cfg.MaxCommandBytes,
 		HashInterval: cmp.Or(cfg.HashInterval, 10*time.Second),
 		Network:      cfg.Network, Discovery: cfg.Discovery, Logger: cfg.Logger, OnEvent: cfg.OnEvent,
-		DiskSpace: diskSpace(cfg, dir), Room: s.room,
+		DiskSpace: diskSpace(cfg, dir), Room: s.room, Descriptors: s.descriptors,
 		Answer: cfg.Answer, PeerHTTP: cfg.PeerHTTP, OnRoundTrip: cfg.OnRoundTrip, Timeline: s.timeline,
 		Dir: dir, Journal: s.disk.Journal, ScrubInterval: cfg.ScrubInterval, Clock: s.clock,
 		RefusedError: func(code, reason string) error { return &RefusedError{code, reason} },

@@ -145,6 +145,9 @@ const (
 	CodeResponsesWaiting = "responses_waiting"
 	CodePasswordsWaiting = "passwords_waiting"
 
+	// File descriptors.
+	CodeDescriptorLimit = "descriptor_limit"
+
 	// The audit log.
 	CodeAuditFailing = "audit_failing"
 

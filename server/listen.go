@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/clock"
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/server/internal/listener"
 )
@@ -100,6 +101,7 @@ func listen(ctx context.Context, endpoints []*endpoint, purpose, flag string) (e
 			return errors.Join(fmt.Errorf("listen for %s on %s: %w (choose another with %s)", purpose, e.addr, err, flag),
 				closeAll(endpoints[:i]))
 		}
+		e.Listener = descriptors.FromContext(ctx).Listen(e.Listener, descriptors.Client)
 	}
 	return nil
 }

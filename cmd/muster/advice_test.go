@@ -31,7 +31,7 @@ type steps map[string]func(*world)
 
 func adviceCases() []adviceCase {
 	return slices.Concat(foundingAdvice, joiningAdvice, memberAdvice, refusalAdvice, networkAdvice, connectionAdvice,
-		alarmAdvice, requestAdvice, diskAdvice, logAdvice, doubtAdvice)
+		alarmAdvice, requestAdvice, descriptorAdvice, diskAdvice, logAdvice, doubtAdvice)
 }
 
 // TestAdviceEndsTheWait creates each situation and takes each step. Afterwards the reason must

@@ -26,6 +26,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/testkit/testcert"
@@ -57,8 +58,9 @@ type world struct {
 type host struct {
 	flags  map[string]string
 	disk   *faultyDisk
-	server *server.Server // nil if it is stopped
-	mock   *stranger      // runs in place of the server, or nil
+	files  *descriptors.Pool // nil: no limit
+	server *server.Server    // nil if it is stopped
+	mock   *stranger         // runs in place of the server, or nil
 }
 
 const dataKey = "data"
@@ -140,7 +142,11 @@ func (w *world) start(hosts string, flags ...string) {
 		cfg.Node.Network, cfg.Node.Policy = w.net.Node(name), w.policy
 		w.firewall.config(name, &cfg.Node)
 		w.net.Up(name)
-		h.server, err = server.Start(fsys.NewContext(w.context(name), h.disk), cfg)
+		ctx := fsys.NewContext(w.context(name), h.disk)
+		if h.files != nil {
+			ctx = descriptors.NewContext(ctx, h.files)
+		}
+		h.server, err = server.Start(ctx, cfg)
 		w.check(err)
 	}
 }

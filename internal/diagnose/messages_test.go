@@ -28,6 +28,7 @@ var sections = map[string]string{
 	"table_network.go":     "No leader, and connections between members",
 	"table_restore.go":     "Restored nodes and different histories",
 	"table_alarms.go":      "Alarms",
+	"table_descriptors.go": "File descriptors",
 	"table_requests.go":    "Requests that wait",
 	"table_audit.go":       "The audit log",
 	"table_backup.go":      "Backups",

@@ -61,7 +61,7 @@ func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader
 	if err := d.DB.Checkpoint(dir); err != nil {
 		return err
 	}
-	db, err := pebble.Open(dir, e.readOnlyOptions())
+	db, err := e.openReadOnly(dir)
 	if err != nil {
 		return readError(dir, err)
 	}
@@ -74,7 +74,7 @@ func (e *Engine) WithCheckpoint(d *Database, dir string, read func(pebble.Reader
 // snapshotState reads the applied index and the revisions from a Pebble checkpoint,
 // without modifying the checkpoint.
 func (e *Engine) snapshotState(db string) (*State, error) {
-	snapshot, err := pebble.Open(db, e.readOnlyOptions())
+	snapshot, err := e.openReadOnly(db)
 	if err != nil {
 		return nil, readError(db, err)
 	}
