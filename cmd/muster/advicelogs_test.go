@@ -1,10 +1,14 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 )
 
 // logAdvice is the advice about logs that differ, or that are not kept.
@@ -49,8 +53,14 @@ func outrunsJoiner(w *world, fault diskFault) {
 	w.t.Cleanup(writing.Wait)
 	writing.Go(func() {
 		for i := 0; i < 100 && w.t.Context().Err() == nil; i++ {
-			_ = w.put("n1", "key", 8<<10) // fails while n1 restarts
+			_ = w.call("n1", deleteLargeKey) // fails while n1 restarts
 			time.Sleep(200 * time.Millisecond)
 		}
 	})
+}
+
+// deleteLargeKey makes the log grow, but not the store, whose size would raise the limit of the log.
+func deleteLargeKey(ctx context.Context, conn *grpc.ClientConn) error {
+	_, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: make([]byte, 8<<10)})
+	return err
 }
