@@ -116,6 +116,7 @@ func (s *starting) start() (*Node, error) {
 		Log:     raftlog.Options{SegmentBytes: min(limit, maxSegmentBytes), Room: s.room, OnSync: cfg.OnLogSync},
 		Machine: s.machine,
 		Accept:  s.accept,
+		NoScrub: cfg.ScrubInterval < 0,
 	})
 	if err != nil {
 		return nil, err

@@ -374,6 +374,24 @@ func TestDamagedValueCostsOnlyItsBlock(t *testing.T) {
 	}
 }
 
+// The manifest says which keys a missing table had.
+func TestDeletedTableCostsOnlyItsKeys(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		m := found(t, c, 1, true)
+		m.fill(1000)
+		m.Stop()
+		for _, file := range slices.Concat(m.files("machine/*/*.sst"), m.files("snapshot/*/data/db/*.sst")) {
+			if b, _ := m.Disk().ReadFile(file); bytes.Contains(b, m.written[m.oldestKey()].value[8:40]) {
+				m.harm(file, "delete")
+			}
+		}
+		started, r := m.check("a table")
+		if started || len(r.Store.Keys) == 0 || slices.ContainsFunc(r.Store.Ranges, func(k kv.KeyRange) bool { return k.First == nil }) {
+			t.Errorf("started: %t, damage: %q, missing: %q", started, r.Damage, r.Missing())
+		}
+	})
+}
+
 func TestLastSurvivorIsReformedDespiteDamage(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		m := found(t, c, 3, true)

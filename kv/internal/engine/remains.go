@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -34,13 +36,43 @@ func (e *Engine) ListTables(path string) ([]pebble.SSTableInfo, error) {
 		return nil, err
 	}
 	opt := e.readOnlyOptions()
+	tables, err := listTables(path, opt)
+	if err != nil {
+		opt.FS = allTablesFS{opt.FS}
+		tables, err = listTables(path, opt)
+	}
+	return tables, readError(path, err)
+}
+
+func listTables(path string, opt *pebble.Options) ([]pebble.SSTableInfo, error) {
 	opt.DisableConsistencyCheck = true
 	db, err := pebble.Open(path, opt)
 	if err != nil {
-		return nil, readError(path, err)
+		return nil, err
 	}
 	levels, err := db.SSTables()
 	return slices.Concat(levels...), errors.Join(err, db.Close())
+}
+
+// allTablesFS is a file system whose directories seem to have a table with each plausible number. Pebble refuses
+// to list the tables of a database if the name of one is not in the directory.
+type allTablesFS struct{ vfs.FS }
+
+// List implements vfs.FS.
+func (fs allTablesFS) List(dir string) ([]string, error) {
+	const margin, most = 1000, 1 << 20
+	names, err := fs.FS.List(dir)
+	highest := 0
+	for _, name := range names {
+		if n, err := strconv.Atoi(strings.TrimSuffix(name, tableSuffix)); err == nil {
+			highest = max(highest, n)
+		}
+	}
+	for n := max(1, highest-most); n <= highest+margin; n++ {
+		names = append(names, fmt.Sprintf("%06d%s", n, tableSuffix))
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
 }
 
 // TableName returns the name of the file of a table.
