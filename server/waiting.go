@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"runtime/debug"
@@ -35,7 +36,9 @@ func (s *Server) relay(ctx context.Context) etcdapi.Relay {
 // Anybody may read reasons, so only the log names users and keys.
 func (s *Server) whyRequestsWait() (reasons []event.Reason) {
 	if st := s.budget.Stats(); st.Noticeable() {
-		reasons = append(reasons, diagnose.ResponsesWaiting(event.Bytes(st.Used), event.Bytes(st.Limit), st.Requests, st.Longest))
+		addr, held := s.budget.Holder()
+		reasons = append(reasons, diagnose.ResponsesWaiting(event.Bytes(st.Used), event.Bytes(st.Limit), st.Requests, st.Longest,
+			cmp.Or(addr, "this member"), event.Bytes(held)))
 	}
 	if w := s.api.WaitingForPasswords(); w.Noticeable() {
 		reasons = append(reasons, diagnose.PasswordsWaiting(w.Requests, w.Longest))

@@ -8,10 +8,10 @@ import (
 
 // The reasons about requests of clients that wait for their turn.
 var (
-	ResponsesWaiting = reason[func(used, limit string, count int, time time.Duration) Reason](event.CodeResponsesWaiting,
+	ResponsesWaiting = reason[func(used, limit string, count int, time time.Duration, client, held string) Reason](event.CodeResponsesWaiting,
 		"memory for responses is short ({used} of {limit} in use), which has delayed {count:request} by up to "+
-			"{time}; small requests are not delayed",
-		"this member's log names the client that needs the most: stop it, or make it read in pages; or restart "+
+			"{time}; they wait for the client at {client}, which holds {held}; small requests are not delayed",
+		"this member's log names the user and the keys of that client: stop it, or make it read in pages; or restart "+
 			"this member with more memory and a larger --response-memory-bytes")
 	PasswordsWaiting = reason[func(count int, time time.Duration) Reason](event.CodePasswordsWaiting,
 		"passwords arrive faster than they are checked, which has delayed {count:request} by up to {time}",
