@@ -6,19 +6,24 @@ import (
 	"github.com/musterhq/muster/event"
 )
 
+// saveStopped is the advice for a member whose damaged data directory is the last copy.
+const saveStopped = "stop this node and run `muster snapshot save saved.db --data-dir DIR`, which saves what is intact " +
+	"and lists what is missing"
+
 // The reasons about damaged files.
 var (
 	DamageRepairing = reason[func(err string) Reason](event.CodeDamageRepairing,
 		"this node is repairing damage in its data directory: {error}", "wait; the repair may need a leader")
 	DamageNeedsSnapshot = reason[func(err, progress string) Reason](event.CodeDamageNeedsSnapshot,
 		"this node's data is damaged ({error}); it keeps its log, and waits for an intact snapshot from another member: {progress}",
-		"start a member that has intact data; if there is none, restore a backup with `muster restore`")
+		"start a member that has intact data; if there is none, "+saveStopped)
 	DamageNeedsQuorum = reason[func(err, progress, clusterName string) Reason](event.CodeDamageNeedsQuorum,
 		"this node's data is damaged ({error}); it keeps its files until a quorum of the other members admits it "+
 			"under a new identity: {progress}",
 		"start the other members; if a majority is lost or damaged, stop the intact member with the most data, run `muster "+
 			"recover force-new --data-dir DIR --cluster {cluster name}` on it, and start it; this node then joins it, and "+
-			"writes that the intact member lacks are lost; if no member is intact, restore a backup with `muster restore`")
+			"writes that the intact member lacks are lost; if no member is intact, take the one with the most data, and if "+
+			"the command refuses it, "+saveStopped)
 	PeerDamaged = reason[func(node, name string) Reason](event.CodePeerDamaged,
 		"{node} has damaged data, and takes no part until that is repaired",
 		"run `muster why` at {name}, which says what the repair needs")

@@ -172,7 +172,10 @@ func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
 	scanRandomValues(t, ms...)
 	m.Kill()
 	ms[1].Kill()
-	m.overwrite("log/*.log")
+	// The member would repair an old entry by itself.
+	if err := os.Truncate(filepath.Join(m.dir, "log", "00000001.log"), 20); err != nil {
+		t.Fatal(err)
+	}
 	m.start()
 	eventually(t, "n1 waits for a quorum", func() bool {
 		out, _ := muster(t, "why", "--output=json", "--endpoint", m.client)
