@@ -25,6 +25,8 @@ var finalChecks = []struct {
 	{"all members have all writes", (*run).checkMembersAgree},
 	{"an idle server holds nothing for past requests", (*run).checkIdle},
 	{"a restart doesn't change the hash", (*run).checkHashAcrossRestart},
+	{"any restore point equals the recorded state", (*run).checkRestorePoints},
+	{"a snapshot file has the recorded state", (*run).checkSnapshotFile},
 }
 
 // retry calls f until it succeeds, for up to 30 seconds.

@@ -28,6 +28,7 @@ var faults = []action{
 	{"slow-disk", 3, ordinary, slowDownDisk},
 	{"slow-network", 3, ordinary, slowDownNetwork},
 	{"full-disk", 5, ordinary, fillDisk},
+	{"full-target", 2, ordinary, fillBackupTarget},
 
 	{"damage", 8, destructive, damageFile},
 	{"damaged-tail", 3, destructive, damageTailAfterPowerLoss},

@@ -27,11 +27,11 @@ const healWithin = 3 * time.Minute
 var advice = []struct {
 	code   string
 	after  time.Duration
-	follow func(e *episode, at *member, reason event.Reason)
+	follow func(e *episode, at *member, reason event.Reason) (done bool) // false: the text says to wait
 }{
 	{event.CodeNotApproved, time.Second, approve},
-	{event.CodeAlarmNoSpace, time.Second, func(e *episode, _ *member, _ event.Reason) { e.try("etcd's runbook", e.reclaimSpace) }},
-	{event.CodeRolledBack, 5 * time.Second, func(e *episode, at *member, _ event.Reason) { e.rejoin(at) }},
+	{event.CodeAlarmNoSpace, time.Second, followRunbook},
+	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
 	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
 	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
 	{event.CodeNoQuorumReachable, 30 * time.Second, reformIfAdvised},
@@ -112,8 +112,10 @@ func (e *episode) followWhy(since map[string]time.Time) map[string]time.Time {
 			}
 			if time.Since(now[key]) >= a.after {
 				e.say("%s reports %s: %s; %s", m.Name, reason.Code, reason.Text, reason.WayOut)
-				a.follow(e, m, reason)
-				return nil
+				if a.follow(e, m, reason) {
+					return nil
+				}
+				delete(now, key)
 			}
 		}
 	}
@@ -175,16 +177,25 @@ func (e *episode) rejoin(m *member) {
 
 var approveCommand = regexp.MustCompile("`muster approve (\\S+)`")
 
-func approve(e *episode, _ *member, reason event.Reason) {
-	if addr := approveCommand.FindStringSubmatch(reason.WayOut); addr != nil {
+func approve(e *episode, _ *member, reason event.Reason) bool {
+	addr := approveCommand.FindStringSubmatch(reason.WayOut)
+	return addr != nil &&
 		e.try("approve "+addr[1], func(ctx context.Context) error { return errorOf(e.root.admin(e.leader()).Approve(ctx, addr[1])) })
-	}
+}
+
+func followRunbook(e *episode, _ *member, _ event.Reason) bool {
+	return e.try("etcd's runbook", e.reclaimSpace)
+}
+
+func rejoinHere(e *episode, at *member, _ event.Reason) bool {
+	e.rejoin(at)
+	return true
 }
 
 var stopMember = regexp.MustCompile(`stop (n\d+)`)
 
 // replaceNamedMember follows the advice for members whose data differs.
-func replaceNamedMember(e *episode, at *member, reason event.Reason) {
+func replaceNamedMember(e *episode, at *member, reason event.Reason) bool {
 	if !e.mayLoseWrites.Load() {
 		e.fail("%s reports that the members differ: %s", at.Name, reason.Text)
 	} else if name := stopMember.FindStringSubmatch(reason.WayOut); name != nil {
@@ -194,6 +205,7 @@ func replaceNamedMember(e *episode, at *member, reason event.Reason) {
 	} else {
 		e.try("alarm disarm", e.disarm)
 	}
+	return true
 }
 
 func (r *run) named(name string) *member {
@@ -201,12 +213,15 @@ func (r *run) named(name string) *member {
 	return all[slices.IndexFunc(all, func(m *member) bool { return m.Name == name })]
 }
 
-func reformIfAdvised(e *episode, _ *member, reason event.Reason) {
+func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
+	if !strings.Contains(reason.WayOut, "force-new") {
+		return false
+	}
 	if !e.destroyed.Load() {
 		e.fail("there is no quorum, although no disk has lost data: %s", reason.Text)
-	} else if strings.Contains(reason.WayOut, "force-new") {
-		e.reform(nil)
 	}
+	e.reform(nil)
+	return true
 }
 
 // reform stops all members, runs `muster recover force-new` on one, and starts the others with empty data
@@ -245,9 +260,6 @@ func (e *episode) reform(keep *member) {
 
 // reclaimSpace follows etcd's runbook for the alarm NOSPACE: compact, defragment, disarm.
 func (r *run) reclaimSpace(ctx context.Context) error {
-	if err := r.awaitRecord(ctx); err != nil {
-		return err
-	}
 	now, err := r.root.read(ctx, r.leader(), &pb.RangeRequest{Key: []byte("x")})
 	if err == nil {
 		err = r.awaitRecord(ctx)

@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -35,6 +36,8 @@ type run struct {
 	root     *caller
 	episode  atomic.Pointer[episode] // the current one, or the last
 	changes  atomic.Int64            // counts the lines of the script, so that a client can tell whether anything was done
+
+	snapshotFile atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
 
 	mu      sync.Mutex
 	members []*member // without those that were removed

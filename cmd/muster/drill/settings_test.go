@@ -51,11 +51,11 @@ var settings = []struct {
 		o.add("--auth-token=jwt,sign-method=HS256,ttl=240h,priv-key=" + key)
 	}},
 	{"quota", 25, func(_ *run, o *options, d dice) { o.add(fmt.Sprint("--quota-backend-bytes=", pick(d, 4<<20, 16<<20))) }},
-	{"backups", 0, func(_ *run, o *options, d dice) {
+	{"backups", 35, func(_ *run, o *options, d dice) {
 		o.backups = true
 		o.add("--backup-to="+backupDir, "--backup-every="+pick(d, "1m", "1h"), "--backup-max-loss="+pick(d, "2s", "10s"))
 	}},
-	{"audit", 0, func(_ *run, o *options, _ dice) { o.add("--audit-log=" + servertest.DataDir + "/audit.log") }},
+	{"audit", 25, func(_ *run, o *options, _ dice) { o.add("--audit-log=" + servertest.DataDir + "/audit.log") }},
 	{"auto-compaction", 25, func(_ *run, o *options, _ dice) { o.add("--auto-compaction-retention=40s") }},
 	{"corrupt-check", 25, func(_ *run, o *options, _ dice) { o.add("--corrupt-check-time=15s") }},
 	{"short-log", 80, func(_ *run, o *options, d dice) { o.add(fmt.Sprint("--snapshot-log-bytes=", pick(d, 32<<10, 128<<10))) }},

@@ -18,6 +18,7 @@ const (
 	leaseExpired     = "an expired lease"
 	redHealth        = "red health"
 	crashDuringStart = "a crash during a start"
+	restored         = "a restore"
 	lostWrites       = "faults that destroy acknowledged writes"
 	operatorRejoins  = "the operator replaces a data directory"
 	operatorReforms  = "the operator re-forms the cluster"
@@ -27,7 +28,8 @@ const (
 // A drill that no longer reaches one has stopped testing the code for it. A code stands for that reason
 // of `muster why`.
 var required = []string{
-	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, lostWrites, operatorRejoins, operatorReforms,
+	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, restored,
+	lostWrites, operatorRejoins, operatorReforms,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
 }

@@ -14,6 +14,8 @@ var steps = []action{
 	{"add-member", 3, ordinary, addMember},
 	{"remove-member", 3, ordinary, removeMember},
 	{"defragment", 2, ordinary, defragment},
+	{"snapshot-save", 3, ordinary, saveSnapshot},
+	{"backup-now", 2, ordinary, backUpNow},
 	{"rotate", 3, ordinary, rotateAuthority},
 }
 
