@@ -31,6 +31,8 @@ var advice = []struct {
 }{
 	{event.CodeNotApproved, time.Second, approve},
 	{event.CodeAlarmNoSpace, time.Second, followRunbook},
+	{event.CodeConflictLogsDiffer, 10 * time.Second, reformAroundNamedMember},
+	{event.CodeLogInDoubt, 20 * time.Second, reformAroundNamedMember},
 	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
 	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
 	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
@@ -221,6 +223,19 @@ func reformIfAdvised(e *episode, _ *member, reason event.Reason) bool {
 		e.fail("there is no quorum, although no disk has lost data: %s", reason.Text)
 	}
 	e.reform(nil)
+	return true
+}
+
+var keepMember = regexp.MustCompile(`(?:keep the data directory of|stop) (n\d+)`)
+
+func reformAroundNamedMember(e *episode, at *member, reason event.Reason) bool {
+	if !e.destroyed.Load() {
+		e.fail("%s reports %s, although all members run and no disk has lost data", at.Name, reason.Code)
+	}
+	if name := keepMember.FindStringSubmatch(reason.WayOut); name != nil {
+		at = e.named(name[1])
+	}
+	e.reform(at)
 	return true
 }
 

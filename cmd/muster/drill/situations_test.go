@@ -32,6 +32,7 @@ var required = []string{
 	lostWrites, operatorRejoins, operatorReforms,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
+	event.CodeConflictLogsDiffer, event.CodeLogInDoubt,
 }
 
 // situations counts how often each situation was reached in all runs.
