@@ -195,6 +195,7 @@ func resetConnections(e *episode, d dice) bool {
 func setWrongClock(e *episode, d dice) bool {
 	m, offset := e.target(d), pick(d, 3*time.Second, time.Hour, 30*24*time.Hour)*pick[time.Duration](d, 1, -1)
 	e.say("the clock of %s jumps by %v", m.Name, offset)
+	e.clockWasWrong.Store(true)
 	m.SetClockOffset(offset)
 	e.sleep(d.between(2*time.Second, 15*time.Second))
 	e.say("the clock of %s is right again", m.Name)

@@ -3,7 +3,9 @@ package drill
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -65,16 +67,17 @@ func (r *run) checkSnapshotFile() error {
 	})
 }
 
-// checkRestorePoints waits until the backups have the last write, and restores that and two other points.
+// checkRestorePoints waits until the backups have the last write, and restores that and a random point.
 func (r *run) checkRestorePoints() error {
 	if !r.options.backups || r.record.abandoned() {
 		return nil
 	}
 	last, _ := r.record.revisions()
-	err := eventually.Within(healWithin, func() error {
-		st, err := backups.Client{Admin: r.root.admin(r.leader())}.Status(r.ctx)
-		if err == nil && (st.LastFull == nil || st.Shipped == nil || st.Shipped.Revision < last) {
-			return fmt.Errorf("revision %d is not on the target: %+v", last, st)
+	var status backups.Status
+	err := eventually.Within(healWithin, func() (err error) {
+		status, err = backups.Client{Admin: r.root.admin(r.leader())}.Status(r.ctx)
+		if err == nil && (status.LastFull == nil || status.Shipped == nil || status.Shipped.Revision < last) {
+			return fmt.Errorf("revision %d is not on the target: %+v", last, status)
 		}
 		return err
 	})
@@ -86,29 +89,37 @@ func (r *run) checkRestorePoints() error {
 	if err != nil {
 		return err
 	}
-	all, err := archive.FindSeries(ctx, dir)
-	if err != nil || len(all) != 1 || len(all[0].Windows()) == 0 {
-		return fmt.Errorf("the target has %d series, want one with restore points; error: %w", len(all), err)
+	all, err := archive.FindSeries(ctx, dir) // there are several if the cluster was re-formed
+	if err != nil {
+		return err
 	}
-	window := pick(r.dice, all[0].Windows()...)
-	for _, at := range []archive.Moment{
-		{Revision: last},
-		{Revision: window.First.Revision + r.dice.Int64N(window.Last.Revision-window.First.Revision+1)},
-		{Time: window.First.Time.Add(r.dice.between(0, window.Last.Time.Sub(window.First.Time)))},
-	} {
-		err := r.checkRestored(func(h *servertest.Host) (int64, error) {
+	restore := func(series *archive.Series, at archive.Moment) error {
+		return r.checkRestored(func(h *servertest.Host) (int64, error) {
 			opt := archive.RestoreOptions{Node: muster.RestoreOptions{Name: h.Name}}
-			_, restored, err := archive.Restore(h.Context(), dir, all[0], at, servertest.DataDir, opt)
-			if err == nil && at.Revision != 0 && restored.Revision != at.Revision {
-				err = fmt.Errorf("it has the revision %d", restored.Revision)
+			_, got, err := archive.Restore(h.Context(), dir, series, at, servertest.DataDir, opt)
+			if err != nil || at.Revision != 0 && got.Revision != at.Revision {
+				return 0, errors.Join(fmt.Errorf("restore %+v of %s has the revision %d", at, series.Name, got.Revision), err)
 			}
-			return restored.Revision, err
+			return got.Revision, nil
 		})
-		if err != nil {
-			return fmt.Errorf("restore %+v: %w", at, err)
+	}
+	for _, series := range all {
+		if series.Name == status.Series {
+			err = errors.Join(err, restore(series, archive.Moment{Revision: last}))
+		}
+		if windows := series.Windows(); len(windows) > 0 {
+			w := pick(r.dice, windows...)
+			at := archive.Moment{Revision: w.First.Revision + r.dice.Int64N(w.Last.Revision-w.First.Revision+1)}
+			if r.dice.percent(50) && !r.clockWasWrong.Load() {
+				at = archive.Moment{Time: w.First.Time.Add(r.dice.between(0, w.Last.Time.Sub(w.First.Time)))}
+			}
+			err = errors.Join(err, restore(series, at))
 		}
 	}
-	return nil
+	if !slices.ContainsFunc(all, func(s *archive.Series) bool { return s.Name == status.Series }) {
+		return fmt.Errorf("the target lacks the series %s", status.Series)
+	}
+	return err
 }
 
 // checkRestored calls restore for a new host, starts a server there, and compares its keys with those that the

@@ -37,7 +37,8 @@ type run struct {
 	episode  atomic.Pointer[episode] // the current one, or the last
 	changes  atomic.Int64            // counts the lines of the script, so that a client can tell whether anything was done
 
-	snapshotFile atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
+	snapshotFile  atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
+	clockWasWrong atomic.Bool                  // the times in the backups may be wrong
 
 	mu      sync.Mutex
 	members []*member // without those that were removed
