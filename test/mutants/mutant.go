@@ -43,7 +43,7 @@ type killer struct {
 
 // layers lists the kinds of tests that can detect a mutant, from the cheapest to the most
 // expensive.
-var layers = []string{"unit", "explore", "crash", "scenario", "sim", "process"}
+var layers = []string{"unit", "explore", "crash", "scenario", "sim", "drill", "process"}
 
 // edit is one change of a file.
 type edit struct {

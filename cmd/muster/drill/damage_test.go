@@ -60,6 +60,25 @@ func damageFile(e *episode, d dice) bool {
 	return true
 }
 
+// damageOldEntry stops all members in order, and flips a bit in the older half of the log of up to a
+// quorum. Their stores have these entries, so the cluster must return without an operator.
+func damageOldEntry(e *episode, d dice) bool {
+	if !e.fillLarge(largePrefix, 1) {
+		return false
+	}
+	e.sleep(time.Second)
+	defer e.stopAll()()
+	for _, m := range e.all()[:1+d.IntN(len(e.all())/2+1)] {
+		name := servertest.Files(m.Disk(), logDirectory)[0]
+		content, _ := m.Disk().ReadFile(name)
+		at := d.IntN(max(1, used(content)/2))
+		content[at] ^= 1 << d.IntN(8)
+		m.Disk().WriteFile(name, content)
+		e.say("on %s, a bit flips at %d of %d in %s", m.Name, at, used(content), path.Base(name))
+	}
+	return true
+}
+
 // damageTailAfterPowerLoss lets a write reach only a bare quorum. Then all members lose power, and a bit flips
 // in the newest record of one that has the write. That member may return first, with one that lacks the write.
 func damageTailAfterPowerLoss(e *episode, d dice) bool {

@@ -32,6 +32,7 @@ var faults = []action{
 
 	{"damage", 8, destructive, damageFile},
 	{"damaged-tail", 3, destructive, damageTailAfterPowerLoss},
+	{"old-log-entry", 2, alone, damageOldEntry},
 	{"wipe", 3, destructive, wipeDisk},
 	{"rollback", 3, destructive, putDiskBack},
 	{"hidden-rollback", 2, alone, putLeaderBackUnnoticed},

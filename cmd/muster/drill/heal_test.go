@@ -36,6 +36,7 @@ var advice = []struct {
 	{event.CodeRolledBack, 5 * time.Second, rejoinHere},
 	{event.CodeDataDiffers, 5 * time.Second, replaceNamedMember},
 	{event.CodeAlarmCorrupt, 5 * time.Second, replaceNamedMember},
+	{event.CodeDamageNeedsSnapshot, 30 * time.Second, salvageHere},
 	{event.CodeNoQuorumReachable, 30 * time.Second, reformIfAdvised},
 	{event.CodeDamageNeedsQuorum, 30 * time.Second, reformIfAdvised},
 }
@@ -143,9 +144,8 @@ func (e *episode) followRefusal(m *member, err error, waited time.Duration) {
 		e.fail("%s refuses to start, although no disk has lost data: %v", m.Name, err)
 	case errors.Is(err, muster.ErrOldGeneration), e.Leader() != nil:
 		e.rejoin(m)
-	case len(e.all()) == 1:
-		e.say("the only member can't start")
-		e.cancel()
+	case e.voters == 1 && strings.Contains(err.Error(), "muster snapshot save"):
+		e.salvage(m)
 	case waited > 30*time.Second:
 		e.reform(nil)
 	}
@@ -239,15 +239,26 @@ func reformAroundNamedMember(e *episode, at *member, reason event.Reason) bool {
 	return true
 }
 
+// stopAll stops all members until the returned function is called.
+func (r *run) stopAll() (release func()) {
+	var releases []func()
+	for _, m := range r.all() {
+		releases = append(releases, m.hold())
+		m.Stop()
+	}
+	return func() {
+		for _, release := range releases {
+			release()
+		}
+	}
+}
+
 // reform stops all members, runs `muster recover force-new` on one, and starts the others with empty data
 // directories. If keep is nil, it takes the member with the most data according to `muster recover inspect`.
 func (e *episode) reform(keep *member) {
 	var best *muster.Inspection
 	named := keep != nil
-	for _, m := range e.all() {
-		defer m.hold()()
-		m.Stop()
-	}
+	defer e.stopAll()()
 	for _, m := range e.all() {
 		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
 		found := (*muster.Inspection)(&report)

@@ -30,6 +30,7 @@ type member struct {
 	mu       sync.Mutex
 	holds    int  // number of actions that keep it stopped
 	joinOnly bool // it is started with --join-only
+	alone    bool // it was restored, and is started without seeds
 	refusal  error
 }
 
@@ -125,10 +126,17 @@ func (m *member) replaceDisk(disk *crashfs.FS) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if disk == nil {
-		disk, m.joinOnly = crashfs.New(), true
+		disk, m.joinOnly, m.alone = crashfs.New(), true, false
 	}
 	m.ReplaceDisk(disk)
 	m.refusal = nil
+}
+
+// restored makes the member found a cluster by itself, from a data directory that is restored.
+func (m *member) restored() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.joinOnly, m.alone = false, true
 }
 
 // config returns the configuration that `muster serve` makes of the member's flags.
@@ -158,7 +166,9 @@ func (m *member) config() (server.Config, error) {
 
 // seeds returns the hosts that the member's flags list: the founders, or all for a member that only joins.
 func (m *member) seeds() []*servertest.Host {
-	if m.joinOnly {
+	if m.alone {
+		return []*servertest.Host{m.Host}
+	} else if m.joinOnly {
 		return m.run.Hosts()
 	}
 	return m.run.Hosts()[:m.run.founders]

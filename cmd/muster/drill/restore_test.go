@@ -11,7 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/etcd/archive"
+	"github.com/musterhq/muster/internal/etcd/salvage"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/etcd/target"
@@ -20,7 +22,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/servertest"
 )
 
-// This file checks that backups and snapshot files restore the recorded state.
+// This file checks that backups, snapshot files and the remains of a damaged member restore the recorded state.
 
 // saveSnapshot saves a snapshot file, which the last check restores.
 func saveSnapshot(e *episode, d dice) bool {
@@ -152,4 +154,40 @@ func (r *run) checkRestored(restore func(*servertest.Host) (revision int64, err 
 		}
 		return r.record.compare(revision, resp.Kvs)
 	})
+}
+
+func salvageHere(e *episode, at *member, _ event.Reason) bool {
+	e.salvage(at)
+	return true
+}
+
+// salvage saves what is intact on a member's disk, restores that, and starts the other members with empty
+// data directories. If the report says that nothing is missing, the record must go on without a contradiction.
+func (e *episode) salvage(m *member) {
+	const path = "/virtual/saved.db"
+	defer e.stopAll()()
+	e.reach(operatorSalvages)
+	report, err := salvage.Save(m.Context(), servertest.DataDir, path, salvage.Options{})
+	e.say("the operator saves what is intact on %s: %+v, error: %v", m.Name, report, err)
+	if err != nil {
+		e.fail("nothing can be saved after damage to one file of %s: %v", m.Name, err)
+		return
+	}
+	if !report.Complete {
+		if len(report.Missing()) == 0 {
+			e.fail("the report doesn't say what is missing")
+		}
+		e.cancel() // even users may be missing, so the clients can't go on
+		return
+	}
+	file, _ := m.Disk().ReadFile(path)
+	e.reformed.Store(true)
+	for _, m := range e.all() {
+		m.replaceDisk(nil)
+	}
+	m.restored()
+	opt := snapshot.RestoreOptions{Node: muster.RestoreOptions{Name: m.Name, Cluster: m.Config.Node.Cluster}}
+	if _, err := snapshot.Restore(m.Context(), bytes.NewReader(file), servertest.DataDir, opt); err != nil {
+		e.fail("restore: %v", err)
+	}
 }

@@ -21,6 +21,7 @@ const (
 	restored         = "a restore"
 	lostWrites       = "faults that destroy acknowledged writes"
 	operatorRejoins  = "the operator replaces a data directory"
+	operatorSalvages = "the operator saves what is intact"
 	operatorReforms  = "the operator re-forms the cluster"
 )
 
