@@ -58,7 +58,7 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 		fs.e.waitToRetry()
 	}
 	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
-	if compaction {
+	if compaction && fs.PathBase(fs.dir) != SnapshotDB { // no log shares the disk with a restore
 		f.unchecked = new(0)
 	}
 	err := f.retry(func() (err error) {
@@ -113,7 +113,10 @@ func (e *Engine) RetryNow() { e.retryAt.Store(0) }
 // spaceCheckBytes is how much a compaction writes between two checks of the free space.
 const spaceCheckBytes = 128 << 10
 
-// leaveRoom returns ENOSPC if a compaction that writes n more bytes would take the last space of the disk. The log
+// errNoRoomToCompact never stops the store, not even while it is opened: the disk still has room for other writes.
+var errNoRoomToCompact = fmt.Errorf("%w for a compaction", syscall.ENOSPC)
+
+// leaveRoom returns an error if a compaction that writes n more bytes would take the last space of the disk. The log
 // and flushes need that space, and the compaction may not fit anyway.
 func (f engineFile) leaveRoom(n int) error {
 	if f.unchecked == nil {
@@ -124,8 +127,8 @@ func (f engineFile) leaveRoom(n int) error {
 	}
 	*f.unchecked = spaceCheckBytes
 	u, err := f.fs.FS.GetDiskUsage(f.fs.dir)
-	if err == nil && u.TotalBytes > 0 && u.AvailBytes < uint64(n)+min(u.TotalBytes/24, 16<<20) {
-		return fmt.Errorf("write %s: %w", f.name, syscall.ENOSPC)
+	if err == nil && u.TotalBytes > 0 && u.AvailBytes < uint64(n)+min(u.TotalBytes/16, 16<<20) {
+		return fmt.Errorf("write %s: %w", f.name, errNoRoomToCompact)
 	}
 	return nil
 }

@@ -88,12 +88,13 @@ const engineFormat = pebble.FormatValueSeparation
 // written or read, and stops the store: a member that can't flush can't compact its
 // log.
 func (e *Engine) backgroundError(err error) {
+	full := diskio.IsFull(err) && e.Room.Active() || errors.Is(err, errNoRoomToCompact)
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case IsDamage(err):
 		e.Fail(readError(e.Dir, err))
-	case diskio.IsFull(err) && e.Room.Active(), diskio.IsTemporary(err):
-		e.failedWhenFull.Store(diskio.IsFull(err) && e.Room.Active())
+	case full, diskio.IsTemporary(err):
+		e.failedWhenFull.Store(full)
 		e.retryAt.Store(time.Now().Add(e.RetryDelay).UnixNano())
 		e.Logger.Warn("kv: background work failed; trying again", "err", err)
 	default:

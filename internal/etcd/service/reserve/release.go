@@ -12,7 +12,7 @@ import (
 const (
 	// releasePause is the time between two releases. A waiting write is repeated sooner.
 	releasePause = 250 * time.Millisecond
-	// growDelay is how long after a release the ballast may grow again.
+	// growDelay is how long after a release the ballast may grow again, unless there is plenty of room.
 	growDelay = 5 * time.Second
 	// reloadInterval is the time after which files of the ballast that somebody has deleted are noticed.
 	reloadInterval = time.Minute
@@ -35,7 +35,7 @@ func (r *Reserve) adjustBallast(context.Context) {
 	case r.writeWaits(st):
 		r.checks.wake()
 		released = sinceRelease >= releasePause && b.release(r.nextPart())
-	case st.short() || sinceRelease < growDelay || r.m.Node.Glance().ClusterID.IsZero():
+	case st.short() || sinceRelease < growDelay && !st.recovered() || r.m.Node.Glance().ClusterID.IsZero():
 	case b.size().bytes > 2*target.bytes: // the store has shrunk
 		b.release(amount{bytes: b.size().bytes - target.bytes})
 	default:

@@ -245,7 +245,11 @@ func (r *Reserve) check(ctx context.Context) {
 	if st.tight() && st.rewrites != r.snapshotRewrites.Load() { // the snapshot keeps tables that the store has replaced
 		r.snapshots.wake()
 		if st.short() && !last.refuses && !last.spared {
-			ctx, cancel := context.WithTimeout(ctx, snapshotWait)
+			limit := snapshotWait
+			if len(r.m.Node.Status().Members) == 1 { // no other member admits puts meanwhile
+				limit = max(limit, r.m.RequestTimeout/2)
+			}
+			ctx, cancel := context.WithTimeout(ctx, limit)
 			_ = r.snapshots.await(ctx) // if it frees enough later, the alarm is cleared then
 			cancel()
 			st.written = r.m.Store.Written()
@@ -269,8 +273,8 @@ func (r *Reserve) check(ctx context.Context) {
 	if st.spared && st.nearlyFull() {
 		r.transfers.wake()
 	}
-	if !st.short() && st.ballast.bytes < st.ballastTarget().bytes/4*3 {
-		r.adjustments.wake()
+	if st.recovered() && st.ballast.bytes < st.ballastTarget().bytes/4*3 {
+		_ = r.adjustments.await(ctx) // fast writers must not outrun the ballast
 	}
 }
 
