@@ -122,7 +122,8 @@ type Config struct {
 	// log is deleted. Default 64 MiB. If the last snapshot was larger than that and than 1 MiB,
 	// its size applies instead, unless the state machine is [statemachine.Sized]. The members
 	// take their snapshots at different times. For a member that is catching up, a leader keeps
-	// more of its log: up to four times this size, or twice the size of its snapshot.
+	// more of its log: up to four times this size, or twice the size of its snapshot. The value is
+	// limited to 1/32 of the disk.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.

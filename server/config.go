@@ -190,8 +190,8 @@ type Limits struct {
 	MaxResponseBytes int64
 	// QuotaBytes is the maximum size of this member's store. When it is reached, the
 	// alarm NOSPACE is raised, and no member accepts puts until the alarm is cleared.
-	// With 0 or less there is no quota, and the member accepts no writes while its disk
-	// is full.
+	// With 0 or less there is no quota. The alarm is also raised before the disks of a
+	// quorum are full.
 	QuotaBytes int64
 }
 
