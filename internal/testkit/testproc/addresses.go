@@ -10,10 +10,10 @@ import (
 const AnyPort = "127.0.0.1:0"
 
 // started matches the line in which muster logs its addresses, as text or as JSON.
-var started = regexp.MustCompile(`node started.*[ "]addr(?:=|":")([^ "]+).*client_addr(?:=|":")([^ "]+)[ "]`)
+var started = regexp.MustCompile(`node started.*[ "]addr(?:=|":")([^ "]+).*client_addr(?:=|":")(?:https://)?([^ "]+)[ "]`)
 
-// Addresses waits until the current run of muster has logged the addresses that it has bound, and returns them.
-// The log level must include informational messages.
+// Addresses waits until the current run of muster has logged the addresses that it has bound, and returns them
+// as host:port. The log level must include informational messages.
 func (p *Process) Addresses(ctx context.Context) (client, peer string, err error) {
 	err = Await(ctx, func() error {
 		all := p.Output()

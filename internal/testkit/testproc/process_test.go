@@ -96,7 +96,7 @@ func TestAddressesAreThoseOfTheLastRun(t *testing.T) {
 	if client, peer, err := p.Addresses(t.Context()); err != nil || client != "127.0.0.1:2" || peer != "127.0.0.1:1" {
 		t.Errorf("first run: client %q, peer %q, %v", client, peer, err)
 	}
-	const line = `{"msg":"node started","addr":"127.0.0.1:3","client_addr":"127.0.0.1:4","data_dir":"d"}`
+	const line = `{"msg":"node started","addr":"127.0.0.1:3","client_addr":"https://127.0.0.1:4","data_dir":"d"}`
 	if err := p.Start("echo", line); err != nil {
 		t.Fatal(err)
 	}
