@@ -141,6 +141,7 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 			return 0, err
 		}
 	}
+	written := int64(b.Len()) // Pebble empties a large batch when it applies it
 	started := time.Now()
 	if err := a.DB.Apply(b, pebble.NoSync); err != nil {
 		return 0, err
@@ -153,8 +154,8 @@ func (a *applier) writeBatch(st *engine.State) (size int, err error) {
 	} else {
 		d.Summary.Apply(changes)
 	}
-	d.Unflushed.Add(int64(b.Len()))
-	a.cached.written.Add(int64(b.Len()))
+	d.Unflushed.Add(written)
+	a.cached.written.Add(written)
 	a.recent.Add(changes)
 	return b.Len(), nil
 }

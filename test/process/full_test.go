@@ -117,13 +117,13 @@ func TestDiskFull(t *testing.T) {
 	disk := smallDisk(t, m, 24)
 	m.start()
 	ready(t, m)
+	c := dial(t, m)
+	put(t, c, "first", "kept")
 	l := newLoad(t, 4, m)
 	fill := filepath.Join(disk, "fill")
 	if err := os.WriteFile(fill, make([]byte, (freeMiB(t, disk)-2)<<20), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	c := dial(t, m)
-	put(t, c, "first", "kept")
 	n := 0
 	eventually(t, "puts are refused", func() bool {
 		n++
