@@ -57,12 +57,16 @@ func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 // NeedsOutdated reports whether [ForceNewOptions.Outdated] overrides the reason in Unfit.
 func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
+// LacksWrites reports whether the cluster has stopped because another member has acknowledged writes that
+// this one lacks. Outdated names that member.
+func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrites() }
+
 // Compare returns a positive number if r is the better member to re-form the cluster
 // around, because its log is more up to date (Raft thesis, section 3.6.1). A member that is
 // known to lack acknowledged writes is worse than the others of its generation, whatever its log is.
 func (r *Inspection) Compare(o *Inspection) int {
-	if lacks := (*recovery.Report)(r).LacksWrites(); r.Generation == o.Generation && lacks != (*recovery.Report)(o).LacksWrites() {
-		if lacks {
+	if r.Generation == o.Generation && r.LacksWrites() != o.LacksWrites() {
+		if r.LacksWrites() {
 			return -1
 		}
 		return 1

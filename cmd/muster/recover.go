@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/storage/recovery"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -157,7 +156,7 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		table(w, []string{"ID", "NAME", "ROLE", "PEERS", "ZONE"}, rows)
 	}
 	switch {
-	case (*recovery.Report)(r).LacksWrites():
+	case r.LacksWrites():
 		printf(w, "\nDon't re-form the cluster from this member: %s.\n", r.Outdated)
 		fmt.Fprintln(w, "Only if that directory is lost, or its writes are not wanted, run force-new here with --outdated.")
 		return
