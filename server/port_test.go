@@ -12,13 +12,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 // posting begins a request to a path; its body is what is written to the connection.
-func posting(t *testing.T, addr, path string, length int) net.Conn {
+func posting(t testing.TB, addr, path string, length int) net.Conn {
 	t.Helper()
-	c, err := net.Dial("tcp", addr)
+	c, err := bubble.Dial(t, addr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -27,8 +28,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/ramdisk"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/etcdapi"
+	"github.com/musterhq/muster/server/internal/gateway"
 	"github.com/musterhq/muster/server/internal/metrics"
-	"github.com/musterhq/muster/server/internal/middleware"
 	"github.com/musterhq/muster/statemachine"
 )
 
@@ -594,14 +595,14 @@ func TestIdleConnectionsEnd(t *testing.T) {
 // A request whose body never ends must not hold a connection open.
 func TestBodiesHaveDeadlines(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
-		r := newRig(t)
-		clients, ok := r.Server.http.Handler.(*grpcHandler)
-		if !ok {
-			t.Fatalf("%T", r.Server.http.Handler)
-		}
-		for _, h := range []http.Handler{clients.next, r.monitoring.Handler} {
-			if _, ok := h.(*middleware.BodyDeadline); !ok {
-				t.Errorf("%T", h)
+		monitoring := bubble.FreeAddr(t)
+		s, _ := single(t, func(c *Config) { c.ListenMetrics = monitoring })
+		for _, addr := range []string{s.ClientAddr(), monitoring} {
+			c := posting(t, addr, "/health", 100)
+			fmt.Fprint(c, "{")
+			c.SetReadDeadline(time.Now().Add(gateway.MessageTimeout + time.Second))
+			if _, err := io.ReadAll(c); errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("the connection to %s stays open", addr)
 			}
 		}
 	})
