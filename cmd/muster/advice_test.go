@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/event"
@@ -44,7 +43,7 @@ func TestAdviceEndsTheWait(t *testing.T) {
 		for _, words := range slices.Sorted(maps.Keys(c.steps)) {
 			t.Run(strings.Fields(c.keys)[0]+"/"+words, func(t *testing.T) {
 				t.Parallel()
-				synctest.Test(t, func(t *testing.T) { c.run(newWorld(t), words) })
+				inWorld(t, func(w *world) { c.run(w, words) })
 			})
 		}
 	}
@@ -150,8 +149,8 @@ func (w *world) follow(at, prefix string) string {
 			continue
 		}
 		program, args, _ := strings.Cut(m[1], " ")
-		if program == "etcdctl" || m[1] == disarm { // muster's commands for etcd's API need a real network too
-			w.etcdctl(at, args)
+		if program == "etcdctl" {
+			w.etcdctl(args)
 			return ""
 		}
 		return w.run(at, strings.ReplaceAll(args, "DIR", w.path(at)))

@@ -108,34 +108,23 @@ func replaceCorrupt(w *world) {
 }
 
 func (w *world) raise(alarm pb.AlarmType, id cluster.NodeID) {
-	w.alarm("n1", &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: alarm, MemberID: uint64(id)})
-}
-
-func (w *world) alarm(at string, r *pb.AlarmRequest) (alarms []*pb.AlarmMember) {
-	w.check(w.call(at, func(ctx context.Context, conn *grpc.ClientConn) error {
-		resp, err := pb.NewMaintenanceClient(conn).Alarm(ctx, r)
-		alarms = resp.GetAlarms()
+	w.check(w.call("n1", func(ctx context.Context, conn *grpc.ClientConn) error {
+		r := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: alarm, MemberID: uint64(id)}
+		_, err := pb.NewMaintenanceClient(conn).Alarm(ctx, r)
 		return err
 	}))
-	return alarms
 }
 
 // etcdctl sends the requests of an etcdctl command. The program itself can't reach a network
 // in memory.
-func (w *world) etcdctl(at, args string) {
-	switch args {
-	case "alarm disarm":
-		for _, a := range w.alarm(at, &pb.AlarmRequest{}) {
-			w.alarm(at, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: a.Alarm, MemberID: a.MemberID})
-		}
-	case "endpoint hashkv --cluster":
-		for _, name := range w.running() {
-			w.check(w.call(name, func(ctx context.Context, conn *grpc.ClientConn) error {
-				_, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{})
-				return err
-			}))
-		}
-	default:
+func (w *world) etcdctl(args string) {
+	if args != "endpoint hashkv --cluster" {
 		w.t.Fatalf("unknown command: etcdctl %s", args)
+	}
+	for _, name := range w.running() {
+		w.check(w.call(name, func(ctx context.Context, conn *grpc.ClientConn) error {
+			_, err := pb.NewMaintenanceClient(conn).HashKV(ctx, &pb.HashKVRequest{})
+			return err
+		}))
 	}
 }

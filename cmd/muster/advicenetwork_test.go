@@ -156,8 +156,7 @@ var connectionAdvice = []adviceCase{
 func TestAdviceInEachPartition(t *testing.T) {
 	t.Parallel()
 	links := [][2]string{{"n1", "n2"}, {"n2", "n1"}, {"n1", "n3"}, {"n3", "n1"}, {"n2", "n3"}, {"n3", "n2"}}
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, func(w *world) {
 		w.found(three)
 		for subset := 1; subset < 1<<len(links); subset += depth.Pick(5, 1) {
 			open := map[[2]string]bool{}

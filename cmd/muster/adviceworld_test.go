@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +18,6 @@ import (
 	"github.com/spf13/pflag"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/admin"
 	"github.com/musterhq/muster/cluster"
@@ -29,6 +27,8 @@ import (
 	"github.com/musterhq/muster/internal/descriptors"
 	"github.com/musterhq/muster/internal/network/transport"
 	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/servertest"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/server"
@@ -40,6 +40,7 @@ import (
 type world struct {
 	t        *testing.T
 	root     string
+	kit      *servertest.Cluster // for clients; the hosts are not its own, because they have real files
 	net      *transport.Memory
 	firewall *firewall
 	hosts    map[string]*host
@@ -65,13 +66,13 @@ type host struct {
 
 const dataKey = "data"
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, root: t.TempDir(), net: transport.NewMemory(), firewall: newFirewall(), hosts: map[string]*host{}}
-	t.Cleanup(func() {
-		w.stop(strings.Join(slices.Collect(maps.Keys(w.hosts)), " "))
-		time.Sleep(time.Minute) // the bubble must outlive all timeouts
+// inWorld calls test with a world that has no hosts yet.
+func inWorld(t *testing.T, test func(*world)) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		w := &world{t: t, root: t.TempDir(), kit: c, net: c.Net, firewall: newFirewall(), hosts: map[string]*host{}}
+		t.Cleanup(func() { w.stop(strings.Join(slices.Collect(maps.Keys(w.hosts)), " ")) })
+		test(w)
 	})
-	return w
 }
 
 func (w *world) check(err error) {
@@ -121,11 +122,7 @@ func (w *world) set(hosts string, flags ...string) {
 
 // context returns a context with the network of a host.
 func (w *world) context(name string) context.Context {
-	n := w.net.Node(name)
-	return address.WithNetwork(w.t.Context(), address.Network{
-		Listen: n.Listen,
-		Dial:   func(ctx context.Context, _, addr string) (net.Conn, error) { return n.Dial(ctx, addr) },
-	})
+	return address.WithHost(w.t.Context(), w.net.Node(name))
 }
 
 // start starts or restarts servers, after it has changed their flags.
@@ -262,17 +259,26 @@ func (w *world) repairNetwork() {
 	clear(w.firewall.rate)
 }
 
-// until waits for a condition, and fails the test after two minutes.
+// until waits for a condition. If that fails, it shows the reasons of all servers.
 func (w *world) until(what string, ok func() bool) {
 	w.t.Helper()
-	for began := time.Now(); !ok(); time.Sleep(100*time.Millisecond + time.Since(began)/20) {
-		if time.Since(began) > 2*time.Minute {
-			for _, name := range w.running() {
-				w.t.Logf("%s reports %v", name, w.host(name).server.Why())
-			}
-			w.t.Fatalf("timed out waiting until %s", what)
+	eventually.NoError(w.t, what, func() error {
+		if ok() {
+			return nil
 		}
+		time.Sleep(100 * time.Millisecond) // most conditions run a command, which costs more than this time does
+		return allWhy{w}
+	})
+}
+
+// allWhy is an error that asks the servers for their reasons when it is printed.
+type allWhy struct{ w *world }
+
+func (e allWhy) Error() (text string) {
+	for _, name := range e.w.running() {
+		text += fmt.Sprintf("\n%s reports %v", name, e.w.host(name).server.Why())
 	}
+	return text
 }
 
 // try runs a muster command with the given host as its endpoint.
@@ -281,7 +287,7 @@ func (w *world) try(at, args string) (string, error) {
 	root := (&app{out: &out, err: &out, env: map[string]string{"MUSTER_ENDPOINT": at + ":2379"}}).rootCommand()
 	root.SetArgs(strings.Fields(args))
 	root.SetOut(&out)
-	if err := root.ExecuteContext(w.context("operator")); err != nil {
+	if err := root.ExecuteContext(w.kit.Context()); err != nil {
 		return "", fmt.Errorf("muster %s: %w", args, err)
 	}
 	return out.String(), nil
@@ -319,9 +325,7 @@ func (w *world) why(at string) []event.Reason {
 
 // call calls f with a connection to the etcd API of a host.
 func (w *world) call(at string, f func(context.Context, *grpc.ClientConn) error) error {
-	conn, err := grpc.NewClient("passthrough:///"+at+":2379",
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(w.net.Node("operator").Dial))
-	w.check(err)
+	conn := w.kit.Dial(at+":2379", nil)
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 2*time.Second)
 	defer cancel()

@@ -14,16 +14,10 @@ import (
 
 // ownPolling lists the functions that may have such a loop as [polls] finds, by file.
 var ownPolling = map[string]string{
-	"test/etcd/apiserver/faults_test.go":   "until",   // its module does not depend on muster
-	"examples/scheduler/scheduler_test.go": "disturb", // injects faults until the test is done
-	"kv/purge_bench_test.go":               "puts",    // paces a load
-
-	// These go when their tests move to package servertest.
-	"cmd/muster/adviceworld_test.go":                "until",
-	"internal/etcd/service/backups/cluster_test.go": "retry",
-	"server/locks_test.go":                          "until",
-	"server/virtual_test.go":                        "await",
-	"server/websocket_test.go":                      "within",
+	"test/etcd/apiserver/faults_test.go":   "until",        // its module does not depend on muster
+	"examples/scheduler/scheduler_test.go": "disturb",      // injects faults until the test is done
+	"kv/purge_bench_test.go":               "puts",         // paces a load
+	"server/renewal_test.go":               "keepRenewing", // paces renewals, each of which must succeed
 }
 
 // TestOneEventually: tests wait for a condition with package eventually. Private copies differ in their

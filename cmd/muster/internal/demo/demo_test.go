@@ -10,9 +10,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 )
 
@@ -50,22 +50,17 @@ func (o *output) Write(b []byte) (int, error) {
 // wait returns when the text has been printed after everything seen before.
 func (o *output) wait(t *testing.T, text string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	eventually.NoError(t, fmt.Sprintf("the demo prints %q", text), func() error {
 		o.mu.Lock()
-		all := o.text.String()
-		_, rest, found := strings.Cut(all, text)
-		if found {
-			o.text.Reset()
-			o.text.WriteString(rest)
+		defer o.mu.Unlock()
+		_, rest, found := strings.Cut(o.text.String(), text)
+		if !found {
+			return fmt.Errorf("it has printed:\n%s", o.text.String())
 		}
-		o.mu.Unlock()
-		if found {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("no %q in:\n%s", text, all)
-		}
-	}
+		o.text.Reset()
+		o.text.WriteString(rest)
+		return nil
+	})
 }
 
 func TestKillAndStartMembersByTyping(t *testing.T) {

@@ -1,12 +1,15 @@
 package memory
 
 import (
+	"fmt"
 	"math"
 	"runtime"
 	"runtime/metrics"
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"github.com/musterhq/muster/internal/testkit/eventually"
 )
 
 func TestCgroupLimit(t *testing.T) {
@@ -70,14 +73,14 @@ func TestGOGCFollowsTheShareOfPointers(t *testing.T) {
 		t.Helper()
 		defer runtime.KeepAlive(heap)
 		gogc := []metrics.Sample{{Name: "/gc/gogc:percent"}}
-		for range 500 {
+		eventually.NoError(t, fmt.Sprintf("GOGC is about %d with a %T on the heap", want, heap), func() error {
 			runtime.GC()
-			time.Sleep(10 * time.Millisecond)
-			if metrics.Read(gogc); gogc[0].Value.Uint64() >= want*4/5 && gogc[0].Value.Uint64() <= want*5/4 {
-				return
+			time.Sleep(10 * time.Millisecond) // GOGC is set after the collection
+			if metrics.Read(gogc); gogc[0].Value.Uint64() < want*4/5 || gogc[0].Value.Uint64() > want*5/4 {
+				return fmt.Errorf("it is %d", gogc[0].Value.Uint64())
 			}
-		}
-		t.Fatalf("with a %T on the heap, GOGC is %d, want about %d", heap, gogc[0].Value.Uint64(), want)
+			return nil
+		})
 	}
 	expect(make([]byte, 64<<20), minPercent)
 	expect(make([]*int, 8<<20), maxPercent)
