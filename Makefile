@@ -158,6 +158,10 @@ slow: ## the tests with real processes that are too slow for `go test ./...`
 	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m ./test/process ./test/forks ./test/released -run '^Test($(SLOW))'
 	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m ./test/process -run "^Test($$(echo $(SLOW_REPEATS) | tr ' ' '|'))$$"
 
+.PHONY: virtual-drill
+virtual-drill: ## 200 runs of whole servers through overlapping faults, in virtual time (DRILL='-for 48h' runs more)
+	TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 -v ./cmd/muster/drill $(DRILL)
+
 .PHONY: advice
 advice: ## follow each piece of advice of `muster why` (the quick tests follow a quarter)
 	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./cmd/muster -run TestAdviceEndsTheWait

@@ -22,6 +22,7 @@ var doubtAdvice = []adviceCase{
 	{"LogInDoubtAlone", "n1", func(w *world) {
 		w.found("n1")
 		w.damageLogEnds("n1", "n1")
+		w.check(os.Remove(w.path("n1/repairs"))) // as after a crash: the record of an orderly stop shows where the log ends
 		w.start("n1")
 	}, steps{"muster recover force-new": func(w *world) {
 		w.stop("n1")

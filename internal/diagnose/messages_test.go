@@ -30,6 +30,7 @@ var sections = map[string]string{
 	"table_alarms.go":      "Alarms",
 	"table_descriptors.go": "File descriptors",
 	"table_requests.go":    "Requests that wait",
+	"table_serving.go":     "A member that can't serve",
 	"table_audit.go":       "The audit log",
 	"table_backup.go":      "Backups",
 	"table_migration.go":   "Migration",

@@ -54,7 +54,7 @@ var allowed = map[string]string{
 	"internal/storage/salvage":  "cluster internal/core internal/network/wire internal/node/member internal/storage",
 
 	// The store and the server use the library as other programs do.
-	"kv":            formats + files + "statemachine internal/descriptors",
+	"kv":            formats + files + "statemachine internal/descriptors internal/wait",
 	"internal/etcd": small + public + files + "kv internal/diagnose",
 	"server":        small + public + files + "kv internal/etcd internal/diagnose internal/network/certs",
 	"cmd/muster":    small + public + files + "kv server internal/etcd internal/network/certs internal/testkit/loopback",

@@ -64,7 +64,9 @@ func removeMember(e *episode, d dice) bool {
 }
 
 func (r *run) remove(m *member) {
-	r.try("remove "+m.Name, func(ctx context.Context) error { return errorOf(r.root.admin(r.leader()).Remove(ctx, m.Name, false)) })
+	r.try("remove --below-floor "+m.Name, func(ctx context.Context) error {
+		return errorOf(r.root.admin(r.leader()).Remove(ctx, m.Name, true))
+	})
 }
 
 func defragment(e *episode, d dice) bool {
