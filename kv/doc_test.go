@@ -15,6 +15,7 @@ func TestCommentsOfAliasesListAllMembers(t *testing.T) {
 	aliases := map[string]any{
 		"Auth": &Auth{}, "Caller": &Caller{},
 		"Watches": &Watches{}, "WatchSpec": &WatchSpec{}, "WatchBatch": &WatchBatch{}, "WatchStats": &WatchStats{},
+		"Loss": &Loss{}, "LostKey": &LostKey{}, "KeyRange": &KeyRange{},
 	}
 	files, err := filepath.Glob("*.go")
 	must(t, err)

@@ -67,10 +67,10 @@ func TestStreamedExportEqualsTheFile(t *testing.T) {
 			must(t, e.Close())
 			path := filepath.Join(t.TempDir(), "db")
 			must(t, os.WriteFile(path, b, 0o600))
+			importFile(t, path, FoundingOptions{}) // before describeDatabase changes the file
 			if int64(len(b)) != e.Size || describeDatabase(t, path) != want {
 				t.Errorf("after %d writes, with a window of %d bytes: the exports differ", writes, window)
 			}
-			importFile(t, path, FoundingOptions{})
 		}
 	}
 	unread, err := d.exportStream(t.Context(), exportWindowBytes)

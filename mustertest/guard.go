@@ -116,6 +116,12 @@ func (g *guard) Prepare() error {
 	return nil
 }
 
+func (g *guard) Preview(first uint64, entries []statemachine.Entry) {
+	if p, ok := g.Machine.(statemachine.Previewer); ok {
+		p.Preview(first, entries)
+	}
+}
+
 func (g *guard) ImageBytes() (size int64, settled bool) {
 	if s, ok := g.Machine.(statemachine.Sized); ok {
 		return s.ImageBytes()
