@@ -133,6 +133,11 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current
+		// For the event of a lost version, the purge would delete the older version that the key has kept.
+		lower, upper := mvcc.EventBounds(mvcc.Revision{})
+		if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
+			return loss, err
+		}
 	}
 	lower, upper := mvcc.IndexBounds()
 	if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
