@@ -290,7 +290,11 @@ func TestRenewalsOnRestartedMemberDuringStall(t *testing.T) {
 		h.Stop()
 		lt.grant(1, 60)
 		defer lt.stall(lt.Hosts()...)()
+		// A member that still replays its own log refuses renewals, so h does that before it gets new entries.
+		lt.Net.Partition([]string{h.Name})
 		lt.must(nil, h.Start())
+		time.Sleep(200 * time.Millisecond)
+		lt.Net.Heal()
 		time.Sleep(2 * time.Second)
 		conn := h.Conn()
 		ctx, err := lt.login(conn, "ann")

@@ -239,7 +239,10 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 					t.Errorf("delete: %v", err)
 				}
 				free()
-				eventually.NoError(t, "puts work without a disarm", func() error { return putRandom(t.Context(), client, "k", 1) })
+				if tc.inodes { // the alarm clears itself only if plenty of bytes are free too, and the history has taken them
+					followRunbook(t, client, hosts)
+				}
+				eventually.NoError(t, "puts work again", func() error { return putRandom(t.Context(), client, "k", 1) })
 			})
 		})
 	}

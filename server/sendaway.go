@@ -47,10 +47,11 @@ func (r *redirect) anyMemberServes(method string, req any) bool {
 }
 
 func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if !r.s.isCaughtUp() && r.anyMemberServes(info.FullMethod, req) {
+	needsApplier := r.anyMemberServes(info.FullMethod, req) && !r.servesWithoutApplier(info.FullMethod)
+	if !r.s.isCaughtUp() && needsApplier {
 		r.holdWhileCatchingUp(ctx)
 	}
-	if cause := r.verdict.Load().cause; cause != nil && r.anyMemberServes(info.FullMethod, req) {
+	if cause := r.verdict.Load().cause; cause != nil && needsApplier {
 		return nil, sendAway(ctx, cause)
 	}
 	resp, err := next(ctx, req)
@@ -65,6 +66,19 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 		return nil, sendAway(ctx, cause)
 	}
 	return resp, err
+}
+
+// servesWithoutApplier reports whether this member can serve a request that belongs to renewing a lease, even while its
+// store is behind. A login needs only a recent log, and the leader answers TimeToLive.
+func (r *redirect) servesWithoutApplier(method string) bool {
+	switch method {
+	case pb.Auth_Authenticate_FullMethodName:
+		st := r.s.node.Status()
+		return st.Applied > 0 && st.Leader != 0 && st.Committed >= r.due.Load()
+	case pb.Lease_LeaseTimeToLive_FullMethodName:
+		return r.s.node.Glance().Applied > 0
+	}
+	return false
 }
 
 // holdWhileCatchingUp delays a request until it is known whether a member that has just started is far behind. A write
