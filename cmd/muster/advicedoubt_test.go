@@ -22,7 +22,6 @@ var doubtAdvice = []adviceCase{
 	{"LogInDoubtAlone", "n1", func(w *world) {
 		w.found("n1")
 		w.damageLogEnds("n1", "n1")
-		w.check(os.Remove(w.path("n1/repairs"))) // as after a crash: the record of an orderly stop shows where the log ends
 		w.start("n1")
 	}, steps{"muster recover force-new": func(w *world) {
 		w.stop("n1")
@@ -45,6 +44,7 @@ func (w *world) damageLogEnds(all, damaged string) {
 		start := len(bytes.TrimRight(b, "\x00")) - headerBytes + zerosAtEnd
 		copy(b[start:], bytes.Repeat([]byte("x"), 2*headerBytes))
 		w.check(os.WriteFile(newest, b, 0o600))
+		w.check(os.Remove(w.path(name + "/repairs"))) // as after a crash; the record of an orderly stop shows where the log ends
 	}
 }
 
