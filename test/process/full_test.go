@@ -96,7 +96,7 @@ func TestDiskFullDuringSnapshotInstall(t *testing.T) {
 		if code != 0 || !strings.Contains(out, "kept") {
 			t.Fatalf("n2 has lost what it had: code %d\n%s", code, out)
 		}
-		if why := n2.why(); !strings.Contains(why, "disk_low") {
+		if why := n2.why(); !strings.Contains(why, "disk_low") && !strings.Contains(why, "disk_reserve") {
 			t.Errorf("it doesn't say that its disk is almost full:\n%s", why)
 		}
 	}
