@@ -147,7 +147,9 @@ func TestDeposedWhileAsked(t *testing.T) {
 			t.Fatalf("renewed: %v, %v", got, err)
 		}
 		time.Sleep(DefaultGrace) // that was confirmed a while ago
+		n.mu.Lock()
 		n.onRead = func() { n.glance.Leader, n.glance.Term = 2, 4 }
+		n.mu.Unlock()
 		if got, err := k.Renew(t.Context(), []int64{7}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("renewed by a member that follows: %v, %v", got, err)
 		}
