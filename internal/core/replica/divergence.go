@@ -2,6 +2,7 @@ package replica
 
 import (
 	"cmp"
+	"slices"
 	"sort"
 
 	"go.etcd.io/raft/v3"
@@ -22,50 +23,64 @@ type terms struct {
 	own    wire.LogSummary // as of the last Effects; Commit may be behind raft's
 	leader wire.LogSummary // the last summary that a leader has sent
 
-	matched  map[cluster.NodeID]bool // leader: the peers that have accepted an append in this term
-	doubts   int                     // messages of doubtsIn that were dropped without a proof; see distrust
-	doubtsIn uint64                  // a term
-	halted   bool
+	matched map[cluster.NodeID]bool // leader: the peers that have accepted an append in this term
+	suspect suspicion
+	halted  bool
 }
 
-// Diverged says that this member's log and that of a peer can't both be right. The replica has
-// halted; see [Replica.Halt].
+// suspicion measures for how long the leader of a term has seemed to lack committed entries.
+type suspicion struct {
+	term  uint64
+	ticks int    // number of ticks in which a message showed that
+	last  uint64 // the latest of these ticks
+}
+
+// Diverged says that this member's log contradicts that of a peer. The replica has halted; see
+// [Replica.Halt].
 type Diverged struct {
 	Peer cluster.NodeID
 	Log  wire.LogSummary // what is known about the peer's log
 }
 
-// SummarizeLog returns the summary of a stored log. earlier is a summary from an earlier run, and
-// may be zero. It provides the terms of compacted entries, the leaders, and a commit index.
+// SummarizeLog returns the summary of a stored log. earlier is a summary of committed entries from an
+// earlier run, and may be zero. It provides the terms of compacted entries, the leaders, and a commit index.
 func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 	termOf := func(index uint64) uint64 {
 		term, _ := log.Term(index) // the index is in the log
 		return term
 	}
 	base, last := log.FirstIndex()-1, log.LastIndex()
-	s := earlier.Through(base)
-	if s.Last().Term > termOf(base) {
-		s = wire.LogSummary{} // an earlier release has replaced the log
-	}
+	var stored wire.LogSummary
 	for first := max(base, 1); first <= last; {
 		term := termOf(first)
 		n := uint64(sort.Search(int(last-first+1), func(i int) bool { return termOf(first+uint64(i)) > term }))
-		s.Extend(wire.TermSpan{First: first, Last: first + n - 1, Term: term, Leader: earlier.LeaderOf(term)})
+		stored.Extend(wire.TermSpan{First: first, Last: first + n - 1, Term: term})
 		first += n
 	}
-	s.Commit = min(max(base, earlier.Commit, log.HardState().GetCommit()), last)
+	// A log that has dropped its last record may again end in entries which that record had
+	// overwritten. They are not committed, so earlier counts only as far as the log agrees with it.
+	if index := earlier.DiffersAt(stored); index > base {
+		earlier = earlier.Through(index - 1)
+	} else if index > 0 {
+		earlier = wire.LogSummary{} // an earlier release has replaced the log
+	}
+	s := earlier.Through(base)
+	for _, x := range stored.Spans {
+		x.Leader = earlier.LeaderOf(x.Term)
+		s.Extend(x)
+	}
+	s.Commit = min(max(base, earlier.Through(last).Last().Last, log.HardState().GetCommit()), last)
 	return s
 }
 
 // LogSummary returns the summary of this member's log.
 func (r *Replica) LogSummary() wire.LogSummary { return r.terms.own.Through(r.last) }
 
-// CommittedTerm returns the term of the last committed entry.
-func (r *Replica) CommittedTerm() uint64 {
-	s := &r.terms.own
-	for i := len(s.Spans) - 1; i >= 0; i-- {
-		if s.Spans[i].First <= s.Commit {
-			return s.Spans[i].Term
+// AppliedTerm returns the term of the last applied entry, or 0 if it is unknown.
+func (r *Replica) AppliedTerm() uint64 {
+	for _, x := range slices.Backward(r.terms.own.Spans) {
+		if x.First <= r.applied {
+			return x.Term
 		}
 	}
 	return 0
@@ -194,22 +209,25 @@ func (r *Replica) admitAck(m *raftpb.Message) bool {
 	return false
 }
 
-// doubtTimeouts is the number of election timeouts for which a leader may lack committed entries
+// suspectTimeouts is the number of election timeouts for which a leader may lack committed entries
 // before that counts as a proof.
-const doubtTimeouts = 4
+const suspectTimeouts = 4
 
 // distrust handles a message which shows that the leader of its term lacks committed entries.
 //
 // That is proven to be a loss if the leader has committed other entries. Otherwise the leader may
 // only be deposed: a follower can get a commit index from a snapshot, and crash before it has
-// stored the term of the snapshot's sender. A leader repeats an unanswered append once per
-// heartbeat, and a deposed one steps down within two election timeouts.
+// stored the term of the snapshot's sender. A deposed leader steps down within two election
+// timeouts, while any other leader keeps repeating its unanswered append. Only ticks with a message
+// count, because a deposed leader may send many messages at once, or may be paused for a long time.
 func (r *Replica) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
-	t := &r.terms
-	if t.doubtsIn != m.GetTerm() {
-		t.doubts, t.doubtsIn = 0, m.GetTerm()
+	switch s := &r.terms.suspect; {
+	case s.term != m.GetTerm():
+		*s = suspicion{term: m.GetTerm(), ticks: 1, last: r.tick}
+	case s.last != r.tick:
+		s.ticks, s.last = s.ticks+1, r.tick
 	}
-	if t.doubts++; proven || t.doubts > doubtTimeouts*r.cfg.ElectionTicks {
+	if proven || r.terms.suspect.ticks > suspectTimeouts*r.cfg.ElectionTicks {
 		r.out.Diverged = &Diverged{Peer: cluster.NodeID(m.GetFrom()), Log: peerLog}
 		r.Halt()
 	}

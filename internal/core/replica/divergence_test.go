@@ -106,18 +106,50 @@ func TestLeaderHaltsAtAnAcknowledgementBeyondItsLog(t *testing.T) {
 	}
 }
 
-// A leader that has committed nothing may only be deposed, so one message is no proof.
+// A leader that has committed nothing may only be deposed. Neither a burst of its messages nor a long
+// pause between two of them is a proof.
 func TestLeaderWithoutACommitIsDistrustedAfterAWhile(t *testing.T) {
 	_, leader, _, witness := forgetfulLeader(t)
 	r, log := witness.rep, leader.rep.LogSummary()
 	log.Commit = leader.rep.termStart - 1
+	limit := suspectTimeouts * r.cfg.ElectionTicks
 	for i := 0; !r.terms.halted; i++ {
-		r.Step(&raftpb.Message{
-			Type: raftpb.MsgApp.Enum(), From: new(uint64(leader.self.ID)), To: new(uint64(witness.self.ID)),
-			Term: new(log.Last().Term), Index: new(log.Commit), LogTerm: new(log.Committed().Last().Term), Context: log.Encode(),
-		})
-		if want := i >= doubtTimeouts*r.cfg.ElectionTicks; r.terms.halted != want || r.raft.HasReady() && !want {
-			t.Fatalf("after %d appends: halted %v, raft has work: %v", i+1, r.terms.halted, r.raft.HasReady())
+		r.tick += uint64(limit)
+		for range 2 * limit {
+			r.Step(&raftpb.Message{
+				Type: raftpb.MsgApp.Enum(), From: new(uint64(leader.self.ID)), To: new(uint64(witness.self.ID)),
+				Term: new(log.Last().Term), Index: new(log.Commit), LogTerm: new(log.Committed().Last().Term), Context: log.Encode(),
+			})
+		}
+		if want := i >= limit; r.terms.halted != want || r.raft.HasReady() && !want {
+			t.Fatalf("after %d bursts: halted %v, raft has work: %v", i+1, r.terms.halted, r.raft.HasReady())
+		}
+	}
+}
+
+// A summary that called the wrong entries committed would halt a healthy cluster.
+func TestEarlierSummaryCountsOnlyWhereTheLogAgrees(t *testing.T) {
+	type spans = []wire.TermSpan
+	first, second := wire.TermSpan{First: 1, Last: 2, Term: 1}, wire.TermSpan{First: 3, Last: 6, Term: 2}
+	for name, c := range map[string]struct {
+		earlier spans
+		commit  uint64
+	}{
+		"the same entries":       {spans{first, {First: 3, Last: 5, Term: 2}}, 5},
+		"more entries":           {spans{first, {First: 3, Last: 9, Term: 2}}, 6},
+		"overwritten entries":    {spans{first, {First: 3, Last: 4, Term: 2}, {First: 5, Last: 9, Term: 3}}, 4},
+		"a later snapshot":       {spans{first, {First: 9, Last: 9, Term: 3}}, 3},
+		"a log of a later term":  {spans{{First: 1, Last: 9, Term: 3}}, 3},
+		"a log of a former term": {spans{{First: 1, Last: 9, Term: 1}}, 3},
+	} {
+		log := &memLog{hs: hardState(3, 0, 3)}
+		log.reset(3, second.Term)
+		for index := second.First + 1; index <= second.Last; index++ {
+			log.entries = append(log.entries, &raftpb.Entry{Index: new(index), Term: new(second.Term)})
+		}
+		s := SummarizeLog(log, wire.LogSummary{Commit: c.earlier[len(c.earlier)-1].Last, Spans: c.earlier})
+		if _, err := wire.DecodeLogSummary(s.Encode()); err != nil || s.Commit != c.commit || s.Last() != second {
+			t.Errorf("%s: got %+v, %v; want the commit index %d", name, s, err, c.commit)
 		}
 	}
 }

@@ -22,6 +22,7 @@ type Config struct {
 	ElectionTicks  int
 	Process        uint64           // identifies this run among the runs of all members; 0 if unknown
 	Earlier        wire.LogSummary  // what an earlier run knew about the log; see SummarizeLog
+	Committed      uint64           // index up to which the log is known to be committed, if its hard state is behind
 	FirstSeq       uint64           // first request number of this run; no earlier run has used it or a higher one
 	Policy         cluster.Policy   // for settings that the cluster's policy leaves at their default
 	Tick           cluster.Duration // length of a tick; only the durations of the policy depend on it. Default 100 ms
@@ -119,7 +120,7 @@ func New(cfg Config, log Log, newest *raftpb.Snapshot) (*Replica, error) {
 	r.basic = node.BasicStatus()
 	r.startCommit = r.basic.GetCommit()
 	r.terms.own = SummarizeLog(log, cfg.Earlier)
-	r.terms.own.Commit = max(r.terms.own.Commit, r.startCommit)
+	r.terms.own.Commit = max(r.terms.own.Commit, r.startCommit, cfg.Committed)
 	if r.confs, err = uncommittedConfs(log, r.startCommit); err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}

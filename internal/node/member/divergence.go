@@ -80,8 +80,10 @@ func (m *Member) checkLogs(d *replica.Diverged) {
 	if d != nil {
 		m.halt(wire.MemberLog{ID: d.Peer, Name: m.view.Name(d.Peer), Addr: m.peers()[d.Peer], Log: d.Log})
 	}
-	if m.rep.CommittedTerm() > m.runs.log.Last().Term && !m.failed {
-		m.runs.log = m.rep.LogSummary().Committed()
+	// Only applied entries are saved: a committed entry may not be in this member's stored log yet.
+	if m.rep.AppliedTerm() > m.runs.log.Last().Term && !m.failed {
+		applied, _ := m.rep.Indexes()
+		m.runs.log = m.rep.LogSummary().Through(applied)
 		m.publish() // the Hello must show the term before a snapshot with its entries is sent
 		m.saveRuns()
 	}

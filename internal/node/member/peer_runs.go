@@ -20,7 +20,7 @@ type peerRuns struct {
 	saving bool
 	asking map[cluster.NodeID]bool // checkOldAddress is in progress for these members
 
-	log       wire.LogSummary // of the committed entries of this member, when their last term began
+	log       wire.LogSummary // of the applied entries of this member, when their last term began
 	savedTerm uint64          // the last term in the summary on disk
 
 	others []otherMember // members of other clusters with the same name, oldest first
@@ -119,7 +119,7 @@ func (m *Member) recordRun(peer wire.Hello) {
 	m.saveRuns()
 }
 
-// saveRuns saves the peers document if a member has restarted, or an entry of a new term was committed.
+// saveRuns saves the peers document if a member has restarted, or an entry of a new term was applied.
 func (m *Member) saveRuns() {
 	runs, log := m.runs.known.runs(), m.runs.log
 	if m.runs.saving || maps.Equal(runs, m.runs.saved) && log.Last().Term == m.runs.savedTerm {

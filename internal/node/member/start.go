@@ -161,15 +161,20 @@ func (m *Member) startReplica() error {
 	if m.state.Hint != nil {
 		admitted, _ = m.state.Hint.Member(m.cfg.Self.NodeID)
 	}
-	earlier := m.runs.log
-	earlier.Commit = max(earlier.Commit, m.disk.Opened) // the stored commit index may be behind
+	// The state machine has applied only committed entries. But a log that has dropped a record may
+	// have other entries at their indexes.
+	var known uint64
+	if m.disk.Log.Doubt() == (raftlog.Doubt{}) {
+		known = m.disk.Opened
+	}
 	rep, err := replica.New(replica.Config{
 		Self:            m.cfg.Self.Member(cluster.Learner),
 		Admitted:        admitted,
 		HeartbeatTicks:  1,
 		ElectionTicks:   m.cfg.ElectionTicks,
 		Process:         m.cfg.processID(),
-		Earlier:         earlier,
+		Earlier:         m.runs.log,
+		Committed:       known,
 		FirstSeq:        m.cfg.Epoch<<bootBits | 1,
 		Policy:          m.cfg.Policy,
 		Tick:            cluster.Duration(m.cfg.Heartbeat),
