@@ -42,7 +42,7 @@ func (f *FS) used() (bytes, inodes int64) {
 		nodes[file.node] = true
 	}
 	for n := range nodes {
-		bytes += wholeBlocks(int64(len(n.data)))
+		bytes += wholeBlocks(n.data.size)
 	}
 	return bytes, int64(len(nodes))
 }
@@ -95,7 +95,7 @@ func (f *FS) hasInode(name string) bool {
 
 // fits returns how many of n bytes at the offset off have room in the file.
 func (f *file) fits(n int, off int64) int {
-	limit, size := f.fs.capacity.Bytes, wholeBlocks(int64(len(f.node.data)))
+	limit, size := f.fs.capacity.Bytes, wholeBlocks(f.node.data.size)
 	if limit == 0 || off+int64(n) <= size || f.fs.exempt(f.name) {
 		return n
 	}

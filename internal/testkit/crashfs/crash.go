@@ -68,7 +68,7 @@ func (c *crasher) copy(n *node) *node {
 	c.copies[n] = m
 	if !n.dir {
 		m.durable = c.content(n)
-		m.data = slices.Clone(m.durable)
+		m.data = m.durable.clone()
 		return m
 	}
 	for _, d := range c.names(n) {
@@ -127,22 +127,22 @@ func (c *crasher) survives(id int64) bool {
 	return fate
 }
 
-func (c *crasher) content(n *node) []byte {
-	b := slices.Clone(n.durable)
+func (c *crasher) content(n *node) content {
+	b := n.durable.clone()
 	for _, w := range n.writes[:c.keep(len(n.writes))] {
 		if !c.partial() {
-			b = overlay(b, w.data, w.off)
+			b.write(w)
 			continue
 		}
 		for _, s := range sectors(w) {
 			if c.coin() {
-				b = overlay(b, c.tear(s.data), s.off)
+				b.write(extent{s.off, c.tear(s.data)})
 			}
 		}
 	}
 	// A file may have grown without its new bytes: they read as zeros.
-	if grow := len(n.data) - len(b); grow > 0 && c.partial() && c.coin() {
-		b = append(b, make([]byte, grow)...)
+	if n.data.size > b.size && c.partial() && c.coin() {
+		b.size = n.data.size
 	}
 	return b
 }
@@ -155,11 +155,11 @@ func (c *crasher) tear(sector []byte) []byte {
 }
 
 // sectors splits a write at the sector boundaries of its file.
-func sectors(w write) []write {
-	var out []write
+func sectors(w extent) []extent {
+	var out []extent
 	for len(w.data) > 0 {
 		n := min(len(w.data), int(SectorSize-w.off%SectorSize))
-		out = append(out, write{off: w.off, data: w.data[:n]})
+		out = append(out, extent{off: w.off, data: w.data[:n]})
 		w.off += int64(n)
 		w.data = w.data[n:]
 	}
@@ -170,9 +170,9 @@ func clone(n *node, copies map[*node]*node) *node {
 	if done := copies[n]; done != nil {
 		return done
 	}
-	m := &node{dir: n.dir, mode: n.mode, mod: n.mod, data: slices.Clone(n.data), durable: slices.Clone(n.durable)}
+	m := &node{dir: n.dir, mode: n.mode, mod: n.mod, data: n.data.clone(), durable: n.durable.clone()}
 	copies[n] = m
-	m.writes = slices.Clone(n.writes) // their bytes are never changed
+	m.writes = slices.Clone(n.writes)
 	list := func(from []dirent) []dirent {
 		var to []dirent
 		for _, d := range from {

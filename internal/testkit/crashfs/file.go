@@ -56,10 +56,10 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 		return 0, pathError("read", f.name, syscall.EISDIR)
 	case off < 0:
 		return 0, pathError("read", f.name, fs.ErrInvalid)
-	case off >= int64(len(f.node.data)):
+	case off >= f.node.data.size:
 		return 0, io.EOF
 	}
-	n := copy(p, f.node.data[off:])
+	n := f.node.data.readAt(p, off)
 	if n < len(p) {
 		return n, io.EOF
 	}
@@ -144,7 +144,7 @@ type info struct {
 }
 
 func newInfo(name string, n *node) info {
-	i := info{name: name, size: int64(len(n.data)), mode: n.mode, mod: n.mod, node: n}
+	i := info{name: name, size: n.data.size, mode: n.mode, mod: n.mod, node: n}
 	if n.dir {
 		i.mode |= fs.ModeDir
 	}

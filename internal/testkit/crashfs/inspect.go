@@ -17,7 +17,7 @@ func (f *FS) ReadFile(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.Clone(n.data), nil
+	return n.data.bytes(), nil
 }
 
 // WriteFile replaces a file's content durably, without calling the hook. The
@@ -35,7 +35,9 @@ func (f *FS) WriteFile(name string, b []byte) error {
 		d := dirent{base, n}
 		dir.names, dir.durableNames = bind(dir.names, d), bind(dir.durableNames, d)
 	}
-	n.data, n.durable, n.writes = slices.Clone(b), slices.Clone(b), nil
+	var c content
+	c.write(extent{0, slices.Clone(b)})
+	n.data, n.durable, n.writes = c, c.clone(), nil
 	return nil
 }
 
@@ -52,7 +54,7 @@ func (f *FS) String() string {
 				list(prefix+d.name+"/", d.node)
 				continue
 			}
-			fmt.Fprintf(&b, "%s%s %d %08x\n", prefix, d.name, len(d.node.data), crc32.ChecksumIEEE(d.node.data))
+			fmt.Fprintf(&b, "%s%s %d %08x\n", prefix, d.name, d.node.data.size, crc32.ChecksumIEEE(d.node.data.bytes()))
 		}
 	}
 	list("/", f.root)

@@ -17,21 +17,15 @@ type node struct {
 
 	// For a file: its contents as a reader sees them, its contents on disk, and the writes
 	// that are not synced yet.
-	data    []byte
-	durable []byte
-	writes  []write
+	data    content
+	durable content
+	writes  []extent
 
 	// For a directory: its entries as a reader sees them and its entries on disk, both sorted
 	// by name, and the changes that are not synced yet.
 	names        []dirent
 	durableNames []dirent
 	changes      []change
-}
-
-// write is an unsynced write.
-type write struct {
-	off  int64
-	data []byte
 }
 
 // dirent is a name in a directory.
@@ -88,23 +82,15 @@ func (n *node) apply(c change) {
 
 // writeAt makes an unsynced write.
 func (n *node) writeAt(p []byte, off int64) {
-	n.data = overlay(n.data, p, off)
-	n.writes = append(n.writes, write{off: off, data: slices.Clone(p)})
-}
-
-// overlay returns b with p written at off. A gap is filled with zeros.
-func overlay(b, p []byte, off int64) []byte {
-	if grow := off + int64(len(p)) - int64(len(b)); grow > 0 {
-		b = append(b, make([]byte, grow)...)
-	}
-	copy(b[off:], p)
-	return b
+	w := extent{off, slices.Clone(p)}
+	n.data.write(w)
+	n.writes = append(n.writes, w)
 }
 
 // sync makes all changes durable, except those that a failed sync has lost.
 func (n *node) sync() {
 	for _, w := range n.writes {
-		n.durable = overlay(n.durable, w.data, w.off)
+		n.durable.write(w)
 	}
 	n.writes = nil
 	if len(n.changes) > 0 {
