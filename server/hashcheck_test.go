@@ -22,12 +22,14 @@ func TestCorruptCheck(t *testing.T) {
 				st.Members = append(st.Members, cluster.MemberStatus{Member: cluster.Member{ID: cluster.NodeID(id + 1), Name: name}})
 			}
 		})
+		r.node.mu.Lock()
 		r.node.ask = func(ctx context.Context, to cluster.NodeID, req []byte) ([]byte, error) {
 			if to == 3 {
 				return []byte(`{"hash":1,"compacted":-1}`), nil
 			}
 			return r.callbacks.requests.Answer(ctx, 1, req)
 		}
+		r.node.mu.Unlock()
 		hashcheck.Service(r.services, false, hashcheck.Schedule{AtStart: true}).Run(t.Context())
 		if a := r.store.Alarms(); len(a) != 1 || a[0].Alarm != pb.AlarmType_CORRUPT || a[0].MemberID != 3 {
 			t.Errorf("alarms: %v", a)

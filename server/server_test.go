@@ -128,10 +128,22 @@ func (n *fakeNode) Status() *cluster.Status {
 func (n *fakeNode) set(f func(st *cluster.Status)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.status.Members = slices.Clone(n.status.Members) // callers of Status share them
 	f(&n.status)
 }
 
-func (n *fakeNode) Why() []event.Reason                 { return n.why }
+func (n *fakeNode) setWhy(why ...event.Reason) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.why = why
+}
+
+func (n *fakeNode) Why() []event.Reason {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.why
+}
+
 func (n *fakeNode) Survey(context.Context) event.Survey { return n.survey }
 func (n *fakeNode) Remove(_ context.Context, id cluster.NodeID) error {
 	return n.call("remove %d", id)
@@ -159,10 +171,13 @@ func (n *fakeNode) Transfer(_ context.Context, id cluster.NodeID) error {
 	return n.call("transfer %d", id)
 }
 func (n *fakeNode) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]byte, error) {
-	if n.ask == nil {
+	n.mu.Lock()
+	ask := n.ask
+	n.mu.Unlock()
+	if ask == nil {
 		return nil, muster.ErrRefused
 	}
-	return n.ask(ctx, to, question)
+	return ask(ctx, to, question)
 }
 
 // Lead calls work once, because the node begins as the leader.
@@ -313,19 +328,13 @@ func TestHealth(t *testing.T) {
 	leaderless := func(n *fakeNode) { n.set(func(st *cluster.Status) { st.Leader = 0 }) }
 	blank := func(n *fakeNode) {
 		n.set(func(st *cluster.Status) { *st = cluster.Status{Stage: "blank", State: "forming"} })
-		n.why = []event.Reason{{Code: "seed_unreachable", Text: "waiting for seed c"}}
+		n.setWhy(event.Reason{Code: "seed_unreachable", Text: "waiting for seed c"})
 	}
 	due := func(n *fakeNode) {
-		n.set(func(st *cluster.Status) {
-			st.Members = slices.Clone(st.Members)
-			st.Members[0].DueToVote = true
-		})
+		n.set(func(st *cluster.Status) { st.Members[0].DueToVote = true })
 	}
 	stalled := func(n *fakeNode) {
-		n.set(func(st *cluster.Status) {
-			st.Members = slices.Clone(st.Members)
-			st.Members[0].DiskStalled = 12345
-		})
+		n.set(func(st *cluster.Status) { st.Members[0].DiskStalled = 12345 })
 	}
 	for _, tt := range []struct {
 		name, path string
@@ -369,7 +378,7 @@ func TestHealth(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		r := newRig(t)
-		r.node.why = []event.Reason{{Code: "learner_behind"}, {Code: "learner_behind"}}
+		r.node.setWhy(event.Reason{Code: "learner_behind"}, event.Reason{Code: "learner_behind"})
 		r.cfg.Node.OnEvent(event.LeaderChanged{Term: 2})
 		r.cfg.Node.OnEvent(event.LeaderChanged{Term: 3, Leader: 1})
 		_, body := r.do(t, "GET", "/metrics")
@@ -392,9 +401,9 @@ func TestWhyAndStatusBeforeMembership(t *testing.T) {
 		r.node.set(func(st *cluster.Status) {
 			*st = cluster.Status{Self: cluster.Member{ID: 1, Name: "a"}, Cluster: "test", Stage: "blank", State: "forming"}
 		})
-		r.node.why = []event.Reason{{Code: "seed_unreachable", Text: "waiting for seed c", WayOut: "start c"}}
+		r.node.setWhy(event.Reason{Code: "seed_unreachable", Text: "waiting for seed c", WayOut: "start c"})
 		var why admin.WhyAnswer
-		if code, body := r.do(t, "GET", "/v1/why"); code != 200 || json.Unmarshal([]byte(body), &why) != nil || !slices.Equal(why.Reasons, r.node.why) || why.Stage != "blank" {
+		if code, body := r.do(t, "GET", "/v1/why"); code != 200 || json.Unmarshal([]byte(body), &why) != nil || !slices.Equal(why.Reasons, r.node.Why()) || why.Stage != "blank" {
 			t.Errorf("why: %d %s", code, body)
 		}
 		var st cluster.Status
