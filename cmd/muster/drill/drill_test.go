@@ -31,6 +31,9 @@ var (
 // fullRuns is the number of runs from which each of the situations must be reached.
 const fullRuns = 200
 
+// heapPerRun is the memory that each of the concurrent runs may fill before garbage is collected.
+const heapPerRun = 768 << 20
+
 func TestDrill(t *testing.T) {
 	want := *runs
 	if want == 0 && race.Enabled {
@@ -38,7 +41,9 @@ func TestDrill(t *testing.T) {
 	} else if want == 0 {
 		want = depth.Pick(4, fullRuns)
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	// A heap of constant size is much quicker than one that returns its pages to the system after each run.
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(int64(runtime.GOMAXPROCS(0)) * heapPerRun))
 	var (
 		workers       sync.WaitGroup
 		begun, passed atomic.Int64 // runs, and virtual time
