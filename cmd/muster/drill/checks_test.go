@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"regexp"
 	"runtime"
 	"slices"
@@ -107,7 +108,7 @@ func (r *run) checkIdle() error {
 			}
 		}
 		for _, m := range r.all() {
-			if names := m.Disk().OpenButRemoved(); len(names) > 0 {
+			if names := slices.DeleteFunc(m.Disk().OpenButRemoved(), closedByGC); len(names) > 0 {
 				return fmt.Errorf("%s keeps removed files open: %q", m.Name, names)
 			}
 			metrics, err := r.root.get(ctx, m, "/metrics")
@@ -123,6 +124,10 @@ func (r *run) checkIdle() error {
 		return nil
 	})
 }
+
+// closedByGC reports whether Pebble may leave a file to the garbage collector, which closes only real files. Pebble
+// does that with the options of a checkpoint if it can't write them.
+func closedByGC(name string) bool { return strings.HasPrefix(path.Base(name), "OPTIONS-") }
 
 var bubble = regexp.MustCompile(`synctest bubble \d+\]`)
 

@@ -74,10 +74,21 @@ func (r *run) startClients() (stop func()) {
 	}
 }
 
+// pause waits for a time from least to most, or on average 30 times as long while the run is quiet. It reports
+// whether the client is to go on.
+func (c *client) pause(least, most time.Duration) bool {
+	for sleep(c.ctx, c.dice.between(least, most)) {
+		if !c.quiet.Load() || c.dice.IntN(30) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // every calls f for a random member again and again, after pauses of up to the given length. The context
 // of each call ends after three seconds. Errors are expected, because of the faults.
 func (c *client) every(pause time.Duration, f func(ctx context.Context, m *member) error) {
-	for sleep(c.ctx, c.dice.between(time.Millisecond, pause)) {
+	for c.pause(time.Millisecond, pause) {
 		_ = within(c.ctx, 3*time.Second, func(ctx context.Context) error { return f(ctx, pick(c.dice, c.all()...)) })
 	}
 }
@@ -169,7 +180,7 @@ func smallWindow() []grpc.DialOption {
 func (c *client) watchSlowly() {
 	slow := c.newCaller("root", smallWindow()...)
 	defer slow.close()
-	for sleep(c.ctx, time.Second) {
+	for c.pause(time.Second, time.Second) {
 		_ = within(c.ctx, 20*time.Second, func(ctx context.Context) error {
 			return slow.watch(ctx, pick(c.dice, c.all()...), c.pastRevision(300), c.dice.between(0, time.Second))
 		})
@@ -178,7 +189,7 @@ func (c *client) watchSlowly() {
 
 // vanish opens a watch and asks for all keys, and then loses its network without closing its connection.
 func (c *client) vanish() {
-	for n := 0; sleep(c.ctx, c.dice.between(3*time.Second, 15*time.Second)); n++ {
+	for n := 0; c.pause(3*time.Second, 15*time.Second); n++ {
 		m, host := pick(c.dice, c.all()...), fmt.Sprint(servertest.ClientHost, n)
 		gone := c.newCaller("root", append(smallWindow(), grpc.WithContextDialer(c.Net.Node(host).Dial))...)
 		from, stay := c.pastRevision(20), c.dice.between(0, 100*time.Millisecond)
@@ -217,7 +228,7 @@ func (c *caller) compact(ctx context.Context, m *member, keep int64) error {
 // red has a reason. A member may fail between two requests. So only the third contradiction in a row counts,
 // and only if no fault has begun or ended meanwhile.
 func (c *client) probeHealth() {
-	for sleep(c.ctx, c.dice.between(time.Second, 3*time.Second)) {
+	for c.pause(time.Second, 3*time.Second) {
 		m, changes := pick(c.dice, c.all()...), c.changes.Load()
 		err := c.contradiction(m)
 		for again := 0; err != nil && again < 2 && sleep(c.ctx, 2*time.Second); again++ {

@@ -2,10 +2,14 @@ package drill
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"path"
 	"slices"
 	"strings"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/servertest"
@@ -60,7 +64,45 @@ func damageFile(e *episode, d dice) bool {
 	return true
 }
 
-// damageOldEntry stops all members in order, and flips a bit in the older half of the log of up to a
+// damageTableInUse flips a bit in the largest table of a running member's store, and lists all keys there. The
+// record checks that no wrong value is returned. A member that has met the damage must not say that it is ready.
+func damageTableInUse(e *episode, d dice) bool {
+	m := e.target(d)
+	if !e.fillLarge(largePrefix, 14) { // more than the block cache holds
+		return false
+	}
+	disk := m.Disk()
+	var name string
+	var content []byte
+	for _, file := range servertest.Files(disk, servertest.DataDir+"/machine") {
+		if b, _ := disk.ReadFile(file); strings.HasSuffix(file, ".sst") && len(b) > len(content) {
+			name, content = file, b
+		}
+	}
+	if name == "" {
+		return false
+	}
+	at := d.IntN(len(content))
+	content[at] ^= 1 << d.IntN(8)
+	e.destroyed.Store(true)
+	e.say("on %s, which is running, a bit flips at %d of %d in %s", m.Name, at, len(content), path.Base(name))
+	disk.WriteFile(name, content)
+	req, s := allKeys(0), m.Server()
+	req.Serializable = true
+	_ = within(e.ctx, 5*time.Second, func(ctx context.Context) error {
+		_, err := e.root.read(ctx, m, req)
+		if errors.Is(err, rpctypes.ErrGRPCStopped) {
+			e.reach(readDamage)
+			if errorOf(e.root.get(ctx, m, "/readyz")) == nil && m.Server() == s {
+				e.fail("%s is ready after a read has failed with: %v", m.Name, err)
+			}
+		}
+		return err
+	})
+	return true
+}
+
+// damageOldEntry stops all members gracefully, and flips a bit in the older half of the log of up to a
 // quorum. Their stores have these entries, so the cluster must return without an operator.
 func damageOldEntry(e *episode, d dice) bool {
 	if !e.fillLarge(largePrefix, 1) {

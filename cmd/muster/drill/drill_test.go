@@ -45,35 +45,45 @@ func TestDrill(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(int64(runtime.GOMAXPROCS(0)) * heapPerRun))
 	var (
-		workers       sync.WaitGroup
-		begun, passed atomic.Int64 // runs, and virtual time
-		reached       situations
+		workers sync.WaitGroup
+		total   totals
 	)
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for !(t.Failed() && failFast()) {
-				n := begun.Add(1)
-				if n > int64(want) && time.Duration(passed.Load()) >= *virtualFor {
-					begun.Add(-1)
+				n := total.runs.Add(1)
+				if n > int64(want) && time.Duration(total.elapsed.Load()) >= *virtualFor {
+					total.runs.Add(-1)
 					return
 				}
 				seed := *firstSeed + uint64(n) - 1
-				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { passed.Add(int64(runSeed(t, seed, &reached))) })
+				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { runSeed(t, seed, &total) })
 			}
 		})
 	}
 	workers.Wait()
-	t.Logf("%d runs, %v of virtual time\n%v", begun.Load(), time.Duration(passed.Load()).Round(time.Second), &reached)
-	if missing := reached.missing(); len(missing) > 0 && begun.Load() >= fullRuns && *with == "" && *size == 0 {
+	t.Log(&total)
+	if missing := total.reached.missing(); len(missing) > 0 && total.runs.Load() >= fullRuns && *with == "" && *size == 0 {
 		t.Errorf("no run has reached: %s", strings.Join(missing, "; "))
 	}
 }
 
+// totals adds up all runs.
+type totals struct {
+	runs           atomic.Int64
+	elapsed, quiet atomic.Int64 // virtual time, and the part of it with few requests
+	reached        situations
+}
+
+func (t *totals) String() string {
+	return fmt.Sprintf("%d runs, %v of virtual time, %v of it with few requests\n%v", t.runs.Load(),
+		time.Duration(t.elapsed.Load()).Round(time.Second), time.Duration(t.quiet.Load()).Round(time.Second), &t.reached)
+}
+
 func failFast() bool { return flag.Lookup("test.failfast").Value.String() == "true" }
 
-// runSeed runs one seed, and returns the virtual time that it took. The log is written to a file as the
-// run goes on, so that it survives a panic.
-func runSeed(t *testing.T, seed uint64, reached *situations) (took time.Duration) {
+// runSeed runs one seed. The log is written to a file as the run goes on, so that it survives a panic.
+func runSeed(t *testing.T, seed uint64, total *totals) {
 	if err := os.MkdirAll(*logDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -92,12 +102,12 @@ func runSeed(t *testing.T, seed uint64, reached *situations) (took time.Duration
 	}()
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		c.Log = log
-		began := time.Now()
-		defer func() { took = time.Since(began) }()
-		newRun(t, c, seed, reached).play()
+		r, began := newRun(t, c, seed, &total.reached), time.Now()
+		r.play()
+		total.elapsed.Add(int64(time.Since(began)))
+		total.quiet.Add(r.quietFor.Load())
 	})
 	returned = true
-	return took
 }
 
 // script returns the lines that the drill itself has written to a log.

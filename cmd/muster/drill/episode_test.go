@@ -111,3 +111,12 @@ func (e *episode) target(d dice) *member {
 }
 
 func (e *episode) sleep(d time.Duration) { sleep(e.ctx, d) }
+
+// sleepQuietly sleeps while the clients send few requests, so that a long wait takes little CPU time.
+func (e *episode) sleepQuietly(d time.Duration) {
+	began := time.Now()
+	e.quiet.Store(true)
+	e.sleep(d)
+	e.quiet.Store(false)
+	e.quietFor.Add(int64(time.Since(began)))
+}

@@ -29,8 +29,11 @@ var faults = []action{
 	{"slow-network", 3, ordinary, slowDownNetwork},
 	{"full-disk", 5, ordinary, fillDisk},
 	{"full-target", 2, ordinary, fillBackupTarget},
+	{"idle-connections", 4, ordinary, openIdleConnections},
+	{"long-outage", 1, ordinary, stayDownForLong},
 
 	{"damage", 8, destructive, damageFile},
+	{"damaged-table", 2, destructive, damageTableInUse},
 	{"damaged-tail", 3, destructive, damageTailAfterPowerLoss},
 	{"old-log-entry", 2, alone, damageOldEntry},
 	{"wipe", 3, destructive, wipeDisk},
@@ -43,6 +46,7 @@ var faults = []action{
 	{"slow-joiner", 1, alone, joinSlowly},
 	{"slow-reader", 1, alone, readSlowly},
 	{"history", 1, alone, fillDiskWithHistory},
+	{"full-follower", 1, alone, fillDiskOfOneMember},
 }
 
 // ending is a way in which a process ends: a kill, or a loss of power.
@@ -70,6 +74,17 @@ func crash(e *episode, d dice) bool {
 	e.say("%s crashes, and stays down for %v", m.Name, down)
 	e.end(m, how)
 	e.sleep(down)
+	return true
+}
+
+// stayDownForLong ends a process for so long that its certificate, login tokens and the policy's timeouts expire.
+func stayDownForLong(e *episode, d dice) bool {
+	m, how, down := e.target(d), drawEnding(d), d.between(time.Minute, 12*time.Minute)
+	defer m.hold()()
+	e.say("%s crashes, and stays down for %v", m.Name, down)
+	e.end(m, how)
+	e.sleep(20 * time.Second)
+	e.sleepQuietly(down - 20*time.Second)
 	return true
 }
 

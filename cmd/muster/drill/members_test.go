@@ -65,6 +65,7 @@ func (r *run) addMember(h *servertest.Host, joinOnly bool) *member {
 	m := &member{Host: h, run: r, joinOnly: joinOnly}
 	h.SetLatency(r.options.latency)
 	h.SetSyncDelay(r.options.sync)
+	h.SetDescriptorLimit(r.options.descriptors)
 	h.OnLogSync = func(written []byte) { r.record.stored(h.Name, written) }
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 )
@@ -21,6 +22,7 @@ func (c *caller) write(ctx context.Context, m *member, size int, build func(valu
 	r, e := c.run, c.run.episode.Load()
 	_, newest := r.record.revisions()
 	w, req := r.record.newWrite(size, build)
+	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, "3.6") // as etcd's Go client does
 	var resp proto.Message
 	switch req := req.(type) {
 	case *pb.PutRequest:
@@ -48,7 +50,13 @@ func didNotHappen(err error) bool {
 	case codes.ResourceExhausted, codes.PermissionDenied, codes.Unauthenticated, codes.InvalidArgument, codes.NotFound:
 		return true
 	}
-	return errors.Is(err, rpctypes.ErrGRPCNoLeader)
+	return errors.Is(err, rpctypes.ErrGRPCNoLeader) || wasSentAway(err)
+}
+
+// wasSentAway reports whether an error makes etcd's Go client repeat a write at its next endpoint.
+func wasSentAway(err error) bool {
+	s := status.Convert(err)
+	return s.Code() == codes.Unavailable && s.Message() == "there is no connection available"
 }
 
 // put writes a new value of about the given size.

@@ -3,8 +3,10 @@ package drill
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,7 +18,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/servertest"
 )
 
-// This file has the faults that use up disk space, memory or bandwidth.
+// This file has the faults that use up disk space, file descriptors, memory or bandwidth.
 
 // fillDisk lets another program take the free bytes or inodes of a member's disk for a while.
 func fillDisk(e *episode, d dice) bool {
@@ -35,16 +37,40 @@ func fillDisk(e *episode, d dice) bool {
 	return true
 }
 
-// fillDiskWithHistory gives all members small disks, and overwrites one key until puts are refused. etcd's
-// runbook must then make room, on the same disks.
+// fillDiskOfOneMember lets another program take all free bytes of one disk. No put may fail for a client that
+// knows all members.
+func fillDiskOfOneMember(e *episode, d dice) bool {
+	full := e.target(d)
+	if e.voters < 3 || e.options.quota {
+		return false
+	}
+	bytesUsed, _ := full.Disk().Used()
+	e.say("the disk of %s is full", full.Name)
+	full.SetCapacity(bytesUsed, 0)
+	defer full.SetCapacity(0, 0)
+	e.sleep(5 * e.options.electionTimeout)
+	for range 20 {
+		for _, m := range e.all() {
+			err := within(e.ctx, 10*time.Second, func(ctx context.Context) error { return e.root.put(ctx, m, largePrefix+"0", 50_000) })
+			if err != nil && (m != full || !wasSentAway(err)) {
+				e.fail("a put at %s has failed while the disk of %s was full: %v", m.Name, full.Name, err)
+			}
+		}
+	}
+	return true
+}
+
+// fillDiskWithHistory gives all members disks with few free bytes or inodes, and overwrites one key until puts
+// are refused. A snapshot must then be saved, and etcd's runbook must make room, on the same disks.
 func fillDiskWithHistory(e *episode, d dice) bool {
 	const room, valueBytes = 24 << 20, 200 << 10
+	inodes := pick[int64](d, 10_000, 10_000, 100)
 	for _, m := range e.all() {
-		bytesUsed, _ := m.Disk().Used()
-		m.SetCapacity(bytesUsed+room, 0)
+		bytesUsed, inodesUsed := m.Disk().Used()
+		m.SetCapacity(bytesUsed+room, inodesUsed+inodes)
 		defer m.SetCapacity(0, 0)
 	}
-	e.say("all disks have %d free bytes, and history fills them", room)
+	e.say("all disks have %d free bytes and %d free inodes, and history fills them", room, inodes)
 	put := func(ctx context.Context) error { return e.root.put(ctx, e.leader(), largePrefix+"history", valueBytes) }
 	for n := 0; e.ctx.Err() == nil; n++ {
 		err := within(e.ctx, 5*time.Second, put)
@@ -56,6 +82,9 @@ func fillDiskWithHistory(e *episode, d dice) bool {
 		e.sleep(50 * time.Millisecond)
 	}
 	e.say("puts are refused")
+	if !saveSnapshot(e, d) {
+		e.fail("no snapshot can be saved on a full disk")
+	}
 	err := eventually.Within(time.Minute, func() error {
 		return within(e.ctx, 20*time.Second, func(ctx context.Context) error {
 			if err := e.reclaimSpace(ctx); err != nil {
@@ -67,6 +96,37 @@ func fillDiskWithHistory(e *episode, d dice) bool {
 	if err != nil {
 		e.fail("etcd's runbook for a full disk has failed: %v", err)
 	}
+	return true
+}
+
+// openIdleConnections opens more connections to one port than the member may have descriptors, and sends nothing.
+func openIdleConnections(e *episode, d dice) bool {
+	m := e.target(d)
+	addr, duration := pick(d, m.ClientAddr(), m.ClientAddr(), m.PeerAddr()), d.between(2*time.Second, 15*time.Second)
+	limit := int64(e.options.descriptors)
+	if limit == 0 {
+		return false
+	}
+	e.say("%d idle connections to %s are opened", limit+50, addr)
+	var open atomic.Int64
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	for range limit + 50 {
+		if conn, err := e.Net.Node("idle").Dial(e.ctx, addr); err == nil {
+			defer conn.Close()
+			open.Add(1)
+			reading.Go(func() {
+				io.Copy(io.Discard, conn)
+				open.Add(-1)
+			})
+		}
+		e.sleep(2 * time.Millisecond)
+	}
+	if e.sleep(time.Second); m.Server() != nil && open.Load() >= limit {
+		e.fail("%s keeps %d idle connections open, and has no descriptor left for its store", m.Name, open.Load())
+	}
+	e.sleep(duration)
+	e.say("the idle connections are closed")
 	return true
 }
 

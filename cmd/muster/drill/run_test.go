@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/servertest"
+	"github.com/musterhq/muster/internal/wait"
 )
 
 // run is one run of the drill: a cluster, its clients, and what they have seen.
@@ -36,6 +37,9 @@ type run struct {
 	root     *caller
 	episode  atomic.Pointer[episode] // the current one, or the last
 	changes  atomic.Int64            // counts the lines of the script, so that a client can tell whether anything was done
+
+	quiet    atomic.Bool  // the clients send few requests
+	quietFor atomic.Int64 // the duration for which quiet was set
 
 	snapshotFile  atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
 	clockWasWrong atomic.Bool                  // the times in the backups may be wrong
@@ -133,14 +137,7 @@ func (r *run) others(not *member) []*member {
 }
 
 // sleep waits for the time d, and reports whether ctx is still alive.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
+func sleep(ctx context.Context, d time.Duration) bool { return wait.Sleep(ctx, d) == nil }
 
 // dice makes the random choices of one goroutine.
 type dice struct{ *rand.Rand }

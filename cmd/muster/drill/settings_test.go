@@ -22,7 +22,9 @@ type options struct {
 	etcdFlags       bool     // the members are started with etcd's flags
 	token           string
 	users           bool
+	quota           bool
 	backups         bool
+	descriptors     int // the limit of each process; 0 for none
 	electionTimeout time.Duration
 	latency, sync   time.Duration // of each host's network and disk
 }
@@ -50,7 +52,10 @@ var settings = []struct {
 		}
 		o.add("--auth-token=jwt,sign-method=HS256,ttl=240h,priv-key=" + key)
 	}},
-	{"quota", 25, func(_ *run, o *options, d dice) { o.add(fmt.Sprint("--quota-backend-bytes=", pick(d, 4<<20, 16<<20))) }},
+	{"quota", 25, func(_ *run, o *options, d dice) {
+		o.quota = true
+		o.add(fmt.Sprint("--quota-backend-bytes=", pick(d, 4<<20, 16<<20)))
+	}},
 	{"backups", 35, func(_ *run, o *options, d dice) {
 		o.backups = true
 		o.add("--backup-to="+backupDir, "--backup-every="+pick(d, "1m", "1h"), "--backup-max-loss="+pick(d, "2s", "10s"))
@@ -63,6 +68,7 @@ var settings = []struct {
 	{"small-limits", 40, func(_ *run, o *options, _ dice) {
 		o.add("--response-memory-bytes=1048576", "--max-request-bytes=262144", "--max-txn-ops=4", "--max-concurrent-streams=32")
 	}},
+	{"few-descriptors", 40, func(_ *run, o *options, _ dice) { o.descriptors = 256 }},
 	{"fast-elections", 15, func(_ *run, o *options, _ dice) { o.electionTimeout = 400 * time.Millisecond }},
 	{"slow-elections", 15, func(_ *run, o *options, _ dice) { o.electionTimeout = 2 * time.Second }},
 }

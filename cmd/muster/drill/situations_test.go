@@ -18,6 +18,7 @@ const (
 	leaseExpired     = "an expired lease"
 	redHealth        = "red health"
 	crashDuringStart = "a crash during a start"
+	readDamage       = "a read that meets damage"
 	restored         = "a restore"
 	lostWrites       = "faults that destroy acknowledged writes"
 	operatorRejoins  = "the operator replaces a data directory"
@@ -29,11 +30,11 @@ const (
 // A drill that no longer reaches one has stopped testing the code for it. A code stands for that reason
 // of `muster why`.
 var required = []string{
-	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, restored,
+	unknownOutcome, watchCompacted, leaseExpired, redHealth, crashDuringStart, readDamage, restored,
 	lostWrites, operatorRejoins, operatorReforms,
 	event.CodeNoQuorumReachable, event.CodeNotApproved, event.CodeAlarmNoSpace, event.CodeDiskFull, event.CodeDiskStalled,
 	event.CodeApplyStalled, event.CodeSnapshotReceiving, event.CodeDamageRepaired, event.CodeResponsesWaiting,
-	event.CodeConflictLogsDiffer, event.CodeLogInDoubt,
+	event.CodeConflictLogsDiffer, event.CodeLogInDoubt, event.CodeDiskReserve, event.CodeDescriptorLimit, event.CodeNotServing,
 }
 
 // situations counts how often each situation was reached in all runs.

@@ -17,6 +17,7 @@ var steps = []action{
 	{"snapshot-save", 3, ordinary, saveSnapshot},
 	{"backup-now", 2, ordinary, backUpNow},
 	{"rotate", 3, ordinary, rotateAuthority},
+	{"leave-alone", 2, alone, leaveAlone},
 }
 
 // try carries out a step that may fail, and writes its result to the script.
@@ -79,4 +80,26 @@ func defragment(e *episode, d dice) bool {
 func rotateAuthority(e *episode, d dice) bool {
 	m := pick(d, e.all()...)
 	return e.options.token != "" && e.try("cert rotate", func(ctx context.Context) error { return errorOf(e.root.admin(m).Rotate(ctx)) })
+}
+
+// leaveAlone lets minutes pass, in which certificates are renewed, backups are taken and files are scrubbed.
+// None of that may cause an election.
+func leaveAlone(e *episode, d dice) bool {
+	duration := d.between(time.Minute, 12*time.Minute)
+	e.say("nothing happens for %v", duration)
+	e.sleepQuietly(30 * time.Second) // the cluster may still be finishing the last episode
+	before := e.term()
+	e.sleepQuietly(duration - 30*time.Second)
+	if after := e.term(); after != before {
+		e.fail("the term has changed from %d to %d without any fault", before, after)
+	}
+	return true
+}
+
+// term returns the leader's term, or 0.
+func (r *run) term() uint64 {
+	if s := r.leader().Server(); s != nil {
+		return s.Status().Term
+	}
+	return 0
 }
