@@ -209,7 +209,7 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 	for _, tc := range []struct{ inodes, restart bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-				hosts := c.Found(1, func(h *servertest.Host) { h.SetCapacity(40<<20, 400) })
+				hosts := c.Found(1, func(h *servertest.Host) { h.SetCapacity(80<<20, 400) })
 				client := etcdClientOf(t, c, hosts...)
 				for range 100 {
 					if err := putRandom(t.Context(), client, "key/0", 100_000); err != nil {
@@ -239,13 +239,28 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 					t.Errorf("delete: %v", err)
 				}
 				free()
-				if tc.inodes { // the alarm clears itself only if plenty of bytes are free too, and the history has taken them
-					followRunbook(t, client, hosts)
-				}
 				eventually.NoError(t, "puts work again", func() error { return putRandom(t.Context(), client, "k", 1) })
 			})
 		})
 	}
+}
+
+// A program that is filling the disk would take the space.
+func TestRestartKeepsTheReserveFiles(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(40<<20, 0) })[0]
+		time.Sleep(2 * time.Second)
+		list := func() []string {
+			names, _ := h.Disk().List(servertest.DataDir + "/reserve")
+			return slices.Sorted(slices.Values(names))
+		}
+		before := list()
+		restartHost(t, c, h)
+		time.Sleep(2 * time.Second)
+		if after := list(); len(before) == 0 || !slices.Equal(before, after) {
+			t.Errorf("the reserve files were %v, and are %v", before, after)
+		}
+	})
 }
 
 // The alarm would stop the puts of the whole cluster, so it is raised only while no quorum has room.

@@ -21,7 +21,7 @@ const (
 const silentTimeouts = 3
 
 func (r *Reserve) answer(context.Context, cluster.NodeID, []byte) ([]byte, error) {
-	if st := r.state.Load(); st.short() || st.alarmed && !st.recovered() {
+	if r.state.Load().lacksRoom() {
 		return []byte(isShort), nil
 	}
 	return []byte(hasRoom), nil

@@ -28,7 +28,7 @@ const (
 // Reclaim frees the space of compacted history if the disk is almost short of space. It returns when that is done.
 // If ctx ends first, the work continues.
 func (r *Reserve) Reclaim(ctx context.Context) error {
-	if err := r.checks.await(ctx); err != nil || r.state.Load().recovered() {
+	if err := r.checks.await(ctx); err != nil || r.state.Load().plentiful() {
 		return err
 	}
 	if r.state.Load().nearlyFull() {

@@ -35,7 +35,8 @@ func (r *Reserve) adjustBallast(context.Context) {
 	case r.writeWaits(st):
 		r.checks.wake()
 		released = sinceRelease >= releasePause && b.release(r.nextPart())
-	case st.short() || sinceRelease < growDelay && !st.recovered() || r.m.Node.Glance().ClusterID.IsZero():
+	case st.total == amount{}: // the disk is not measured yet, so the target is unknown
+	case st.short() || sinceRelease < growDelay && !st.plentiful() || r.m.Node.Glance().ClusterID.IsZero():
 	case b.size().bytes > 2*target.bytes: // the store has shrunk
 		b.release(amount{bytes: b.size().bytes - target.bytes})
 	default:
@@ -64,7 +65,7 @@ func (r *Reserve) nextPart() (part amount) {
 	s, have := r.measure(), r.ballast.size()
 	target := s.ballastTarget()
 	var keep amount
-	if st := r.state.Load(); st.spared || !st.short() && len(r.m.Node.Status().Members) > 1 {
+	if !r.state.Load().refuses && len(r.m.Node.Status().Members) > 1 {
 		// The cluster goes on writing, and would soon use up everything. One half lets the requests in flight
 		// finish. The other half is kept for a restart or a compaction.
 		keep = amount{target.bytes / 2, target.inodes / 2}

@@ -64,11 +64,16 @@ type state struct {
 	space
 	written int64 // kv.Store.Written before the measurement
 
-	spared  bool           // space is short, but the cluster can take puts without this member
-	roomy   cluster.NodeID // another voter that has room, or 0
-	refuses bool           // puts are refused
-	alarmed bool           // this member has raised the alarm because of its disk
+	undecided bool           // space has just become short, and puts wait for the end of the check
+	spared    bool           // space is short, but the cluster can take puts without this member
+	roomy     cluster.NodeID // another voter that has room, or 0
+	refuses   bool           // puts are refused
+	alarmed   bool           // this member has raised the alarm because of its disk
+	lowest    amount         // the least headroom since that alarm was raised
 }
+
+// lacksRoom reports whether space is short, or has not recovered since this member raised the alarm.
+func (st *state) lacksRoom() bool { return st.short() || st.alarmed && !st.recoveredFrom(st.lowest) }
 
 const (
 	checkInterval = 500 * time.Millisecond
@@ -147,7 +152,7 @@ func (r *Reserve) Admit(ctx context.Context, cost int64) (bool, error) {
 	for checked := false; ; checked = true {
 		st := r.state.Load()
 		fits := st.spared || st.total.bytes == 0 || 2*cost <= st.available().bytes-st.margin().bytes/2
-		if st.refuses || !fits {
+		if !st.undecided && (st.refuses || !fits) {
 			if checked {
 				return false, nil
 			}
@@ -169,7 +174,7 @@ func (r *Reserve) awaitCheck(ctx context.Context) error {
 // take counts a request as in flight, unless the allowance of st is used up.
 func (r *Reserve) take(st *state, cost int64) bool {
 	before := r.inFlight.Add(cost) - cost
-	if before+r.m.Store.Written()-st.written < st.allowance() {
+	if !st.undecided && before+r.m.Store.Written()-st.written < st.allowance() {
 		return true
 	}
 	r.inFlight.Add(-cost)
@@ -242,24 +247,28 @@ func (r *Reserve) check(ctx context.Context) {
 	last := r.state.Load()
 	st := &state{written: r.m.Store.Written(), alarmed: last.alarmed}
 	st.space = r.measure()
+	becameShort := st.short() && !last.refuses && !last.spared
+	if becameShort {
+		// The steps below may take seconds. The allowance of the last check would let puts use up the ballast.
+		undecided := *st
+		undecided.undecided, undecided.lowest = true, last.lowest
+		r.state.Store(&undecided)
+	}
 	if st.tight() && st.rewrites != r.snapshotRewrites.Load() { // the snapshot keeps tables that the store has replaced
 		r.snapshots.wake()
-		if st.short() && !last.refuses && !last.spared {
-			limit := snapshotWait
-			if len(r.m.Node.Status().Members) == 1 { // no other member admits puts meanwhile
-				limit = max(limit, r.m.RequestTimeout/2)
-			}
-			ctx, cancel := context.WithTimeout(ctx, limit)
-			_ = r.snapshots.await(ctx) // if it frees enough later, the alarm is cleared then
-			cancel()
+		if becameShort {
+			r.awaitSnapshot(ctx)
 			st.written = r.m.Store.Written()
 			st.space = r.measure()
 		}
 	}
+	if st.lowest = st.headroom(); st.alarmed {
+		st.lowest = amount{min(st.lowest.bytes, last.lowest.bytes), min(st.lowest.inodes, last.lowest.inodes)}
+	}
 	if (st.tight() || st.alarmed) && r.reclaimIsDue() {
 		r.reclaims.wake()
 	}
-	if st.short() || st.alarmed && !st.recovered() {
+	if st.lacksRoom() {
 		st.spared, st.roomy = r.othersHaveRoom(ctx)
 	} else {
 		clear(r.silent)
@@ -273,9 +282,21 @@ func (r *Reserve) check(ctx context.Context) {
 	if st.spared && st.nearlyFull() {
 		r.transfers.wake()
 	}
-	if st.recovered() && st.ballast.bytes < st.ballastTarget().bytes/4*3 {
+	if st.plentiful() && st.ballast.bytes < st.ballastTarget().bytes/4*3 {
 		_ = r.adjustments.await(ctx) // fast writers must not outrun the ballast
 	}
+}
+
+// awaitSnapshot waits for a snapshot, which may free enough space. If the snapshot takes too long, the alarm is raised,
+// and cleared afterwards.
+func (r *Reserve) awaitSnapshot(ctx context.Context) {
+	limit := snapshotWait
+	if len(r.m.Node.Status().Members) == 1 { // no other member admits puts meanwhile
+		limit = max(limit, r.m.RequestTimeout/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	_ = r.snapshots.await(ctx) // the caller measures the result
 }
 
 // setAlarm raises or clears this member's alarm NOSPACE, and updates st.alarmed.
@@ -293,7 +314,7 @@ func (r *Reserve) setAlarm(ctx context.Context, st *state) {
 		}
 	case !alarm.IsRaised(r.m, pb.AlarmType_NOSPACE, g.KnownAs()):
 		st.alarmed = false
-	case st.alarmed && (st.spared || st.recovered()):
+	case st.alarmed && (st.spared || !st.lacksRoom()):
 		st.alarmed = !alarm.Clear(ctx, r.m, pb.AlarmType_NOSPACE, g.KnownAs())
 	}
 }

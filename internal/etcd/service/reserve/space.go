@@ -43,7 +43,7 @@ func (s space) ballastTarget() amount {
 // snapshot. A small store is rewritten in one step, and a large one in many. A snapshot has a hard link to each
 // table, and some file systems count links as inodes. `snapshot save` needs no space; see kv.Store.Export.
 func (s space) needed() amount {
-	rewrite := amount{min(s.storeBytes, 1<<30+s.storeBytes/64), s.tables + min(s.tables, 256)}
+	rewrite := amount{min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64), s.tables + min(s.tables, 256)}
 	margin, ballast := s.margin(), s.ballastTarget()
 	return amount{
 		bytes:  margin.bytes + s.unflushed + rewrite.bytes + ballast.bytes,
@@ -70,9 +70,24 @@ func (s space) less(a, b amount) bool {
 // tight reports whether space is short, or will be soon.
 func (s space) tight() bool { return s.less(s.headroom(), s.margin()) }
 
-// recovered reports whether there is more room than a snapshot can make by shortening the log.
-func (s space) recovered() bool {
-	return !s.less(s.headroom(), amount{3 * s.margin().bytes, marginInodes})
+// fluctuation returns how much the headroom can rise while no data is deleted: a snapshot shortens the log.
+func (s space) fluctuation() amount { return amount{3 * s.margin().bytes, marginInodes} }
+
+// plentiful reports whether the headroom exceeds its fluctuation.
+func (s space) plentiful() bool { return !s.less(s.headroom(), s.fluctuation()) }
+
+// recoveredFrom reports whether a shortage is over, during which the headroom fell to lowest. A resource that was short
+// must have gained more than its fluctuation, or the alarm would come and go while nobody has freed anything.
+func (s space) recoveredFrom(lowest amount) bool {
+	var want amount
+	margin, fluctuation := s.margin(), s.fluctuation()
+	if lowest.bytes < 0 {
+		want.bytes = max(lowest.bytes+fluctuation.bytes, margin.bytes/2)
+	}
+	if lowest.inodes < 0 {
+		want.inodes = max(lowest.inodes+fluctuation.inodes, margin.inodes/2)
+	}
+	return !s.less(s.headroom(), want)
 }
 
 // short reports whether the member has less than its reserve.
