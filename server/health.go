@@ -33,7 +33,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		s.reserve.Check(ctx)
 		cancel()
 	}
-	err := s.firstObstacle(func(o obstacle) bool {
+	err := s.obstacles().first(func(o obstacle) bool {
 		if o.alarm {
 			return !slices.Contains(r.URL.Query()["exclude"], o.check)
 		}
@@ -68,7 +68,7 @@ func (s *Server) liveChecks() []check {
 func (s *Server) readyChecks() (checks []check) {
 	for _, name := range []string{checkStopping, checkData, checkSerializable, checkLinearizable, checkDisk, checkVote, checkCluster} {
 		checks = append(checks, check{name, func(ctx context.Context) error {
-			err := s.firstObstacle(func(o obstacle) bool {
+			err := s.obstacles().first(func(o obstacle) bool {
 				return o.check == name || name == checkData && o.alarm && o.makesUnready()
 			})
 			if err == nil && (name == checkSerializable || name == checkLinearizable) {

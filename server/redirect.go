@@ -15,16 +15,19 @@ import (
 	"github.com/musterhq/muster/server/internal/etcdapi"
 )
 
-// redirect decides whether clients are sent to other members. They are while this member has a local obstacle and
+// redirect decides whether clients are sent to other members. That happens while this member has a local obstacle and
 // another member has none. If all members have one, such as a transaction that takes long, requests wait as usual.
 type redirect struct {
 	s       *Server
 	verdict atomic.Pointer[verdict]
 	due     atomic.Uint64 // the index that another member had applied maxLag ago
+	stuckAt atomic.Uint64 // the commit index, if it has not changed for maxLag although more entries wait; otherwise 0
 	wake    chan struct{}
 
 	// Only run uses these.
 	progress []progress // of other members, oldest first
+	reported progress   // the applied index that another member reported last; zero if no other member serves
+	waiting  progress   // the commit index, and since when later entries have been waiting; zero if none waits
 	joining  time.Time  // since when this node has known of a cluster without being a member; zero otherwise
 }
 
@@ -42,10 +45,10 @@ func newVerdict(cause error) *verdict {
 	return &verdict{cause, ctx, cancel}
 }
 
-// progress is an index that another member had applied at some time.
+// progress is a log index, and the time at which it was seen.
 type progress struct {
-	at      time.Time
-	applied uint64
+	at    time.Time
+	index uint64
 }
 
 // servingResponse is the response to a [service.ServingRequest].
@@ -69,7 +72,7 @@ func (r *redirect) service() service.Service {
 
 func (r *redirect) answer(context.Context, cluster.NodeID, []byte) ([]byte, error) {
 	g := r.s.node.Glance()
-	serves := r.s.isCaughtUp() && g.Leader != 0 && r.s.firstObstacle(isLocal) == nil
+	serves := r.s.isCaughtUp() && g.Leader != 0 && r.s.obstacles().first(isLocal) == nil
 	return json.Marshal(servingResponse{Serves: serves, Applied: g.Applied})
 }
 
@@ -113,38 +116,82 @@ func (r *redirect) decide(ctx context.Context) error {
 	if st.ClusterID.IsZero() {
 		return r.decideOutsideCluster()
 	}
+	r.watchCommits(st)
+	for len(r.progress) > 0 && time.Since(r.progress[0].at) >= r.maxLag() {
+		r.due.Store(r.progress[0].index)
+		r.progress = r.progress[1:]
+	}
+	cause := r.s.obstaclesOf(st).first(isLocal)
+	askAll := cause != nil || st.Leader == 0 || st.Applied < st.Committed
+	if !askAll && r.isIdle(st) {
+		return nil
+	}
 	var members []cluster.NodeID
-	askAll := st.Leader == 0 || st.Applied < st.Committed || r.s.firstObstacle(isLocal) != nil
 	for _, m := range st.Members {
 		if m.ID != st.Self.ID && m.Connected && (askAll || m.ID == st.Leader) {
 			members = append(members, m.ID)
 		}
 	}
-	if !r.anyServes(ctx, members) {
-		r.progress = nil
+	applied, ok := askServing(ctx, r.s.services, members)
+	if !ok {
+		r.progress, r.reported = nil, progress{}
 		r.due.Store(0)
 		return nil
 	}
-	for len(r.progress) > 0 && time.Since(r.progress[0].at) >= r.maxLag() {
-		r.due.Store(r.progress[0].applied)
-		r.progress = r.progress[1:]
-	}
-	return r.s.firstObstacle(isLocal)
+	r.reported = progress{time.Now(), applied}
+	r.progress = append(r.progress, r.reported)
+	return cause
 }
 
-// anyServes reports whether one of the members can serve clients, and records its progress.
-func (r *redirect) anyServes(ctx context.Context, members []cluster.NodeID) bool {
-	for a := range r.s.services.AskEach(ctx, members, service.ServingRequest) {
+// isIdle reports whether the log has not grown since another member reported the same applied index. That holds only
+// for a while: a heartbeat tells a follower the commit index only as far as the follower has the log.
+func (r *redirect) isIdle(st *cluster.Status) bool {
+	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.maxLag()
+}
+
+// watchCommits updates r.stuckAt.
+func (r *redirect) watchCommits(st *cluster.Status) {
+	switch {
+	case st.Last == st.Committed:
+		r.waiting = progress{}
+	case st.Committed != r.waiting.index:
+		r.waiting = progress{time.Now(), st.Committed}
+	case time.Since(r.waiting.at) >= r.maxLag():
+		r.stuckAt.Store(st.Committed)
+		return
+	}
+	r.stuckAt.Store(0)
+}
+
+// askServing reports whether one of the members can serve clients, and returns the applied index of that member.
+func askServing(ctx context.Context, m *service.Member, members []cluster.NodeID) (applied uint64, ok bool) {
+	for a := range m.AskEach(ctx, members, service.ServingRequest) {
 		var resp servingResponse
-		if a.Err == nil && json.Unmarshal(a.Body, &resp) == nil && resp.Serves {
-			r.progress = append(r.progress, progress{time.Now(), resp.Applied})
-			return true
+		if errors.Is(a.Err, muster.ErrRefused) {
+			resp = askEarlierRelease(ctx, m, a.From)
+		} else if a.Err != nil || json.Unmarshal(a.Body, &resp) != nil {
+			continue
 		}
-		if errors.Is(a.Err, muster.ErrRefused) { // an earlier release
-			return true
+		if resp.Serves {
+			return resp.Applied, true
 		}
 	}
-	return false
+	return 0, false
+}
+
+// askEarlierRelease derives the response to a [service.ServingRequest] from the status of a member that runs 0.3.0.
+func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID) servingResponse {
+	ctx, cancel := context.WithTimeout(ctx, m.ElectionTimeout)
+	defer cancel()
+	var resp struct {
+		Status cluster.Status `json:"body"`
+	}
+	body, err := m.Node.Ask(ctx, id, append([]byte{service.AdminRequest}, "/v1/status"...))
+	if err != nil || json.Unmarshal(body, &resp) != nil {
+		return servingResponse{}
+	}
+	self, _ := resp.Status.Member(id)
+	return servingResponse{Serves: resp.Status.Leader != 0 && self.DiskStalled == 0, Applied: resp.Status.Applied}
 }
 
 // decideOutsideCluster is decide for a node that is founding, joining or being repaired. Requests wait for a

@@ -3,10 +3,8 @@ package server
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/wait"
+	"github.com/musterhq/muster/server/internal/route"
 )
 
 // notSent is the only error after which etcd's Go client repeats a write, at its next endpoint; see
@@ -31,54 +30,48 @@ func (r *redirect) options() []grpc.ServerOption {
 	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(r.unary), grpc.ChainStreamInterceptor(r.stream)}
 }
 
-// anyMemberServes reports whether another member would give the same response. Requests about this member, and those
-// with which an operator repairs a cluster, are never sent away.
-func (r *redirect) anyMemberServes(method string, req any) bool {
-	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
-	switch service {
-	case pb.KV_ServiceDesc.ServiceName:
-		get, ok := req.(*pb.RangeRequest)
-		return !ok || !get.GetSerializable() || r.s.node.Glance().Applied == 0
-	case pb.Lease_ServiceDesc.ServiceName, pb.Watch_ServiceDesc.ServiceName, pb.Auth_ServiceDesc.ServiceName,
-		"v3lockpb.Lock", "v3electionpb.Election":
+// keeps reports whether this member serves a request even while it sends its clients away.
+func (r *redirect) keeps(rule route.Redirect) bool {
+	switch rule {
+	case route.Keep:
 		return true
+	case route.KeepWithData:
+		return r.s.node.Glance().Applied > 0
+	case route.KeepWithLog:
+		st := r.s.node.Status()
+		return st.Applied > 0 && st.Leader != 0 && st.Committed >= r.due.Load()
+	default:
+		return false
 	}
-	return method == pb.Maintenance_Alarm_FullMethodName
 }
 
 func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	needsApplier := r.anyMemberServes(info.FullMethod, req) && !r.servesWithoutApplier(info.FullMethod)
-	if !r.s.isCaughtUp() && needsApplier {
-		r.holdWhileCatchingUp(ctx)
-	}
-	if cause := r.verdict.Load().cause; cause != nil && needsApplier {
-		return nil, sendAway(ctx, cause)
+	rule := route.OfRPC(info.FullMethod, req).Redirect
+	if !r.keeps(rule) {
+		if !r.s.isCaughtUp() {
+			r.holdWhileCatchingUp(ctx)
+		}
+		if cause := r.verdict.Load().cause; cause != nil {
+			return nil, sendAway(ctx, cause)
+		}
 	}
 	resp, err := next(ctx, req)
-	if err == nil || !r.anyMemberServes(info.FullMethod, req) {
+	if err == nil || rule == route.Keep {
 		return resp, err
 	}
 	if errors.Is(err, muster.ErrDiskFull) {
 		r.awaitVerdict(ctx)
 	}
-	noEffect := errors.Is(err, muster.ErrDiskFull) || errors.Is(err, muster.ErrNotMember) || errors.Is(err, rpctypes.ErrGRPCNoLeader)
-	if cause := r.verdict.Load().cause; cause != nil && noEffect {
+	if cause := r.verdict.Load().cause; cause != nil && hadNoEffect(err) {
 		return nil, sendAway(ctx, cause)
 	}
 	return resp, err
 }
 
-// servesWithoutApplier reports whether this member can serve a request that belongs to renewing a lease, even while its
-// store is behind. A login needs only a recent log, and the leader answers TimeToLive.
-func (r *redirect) servesWithoutApplier(method string) bool {
-	switch method {
-	case pb.Auth_Authenticate_FullMethodName:
-		st := r.s.node.Status()
-		return st.Applied > 0 && st.Leader != 0 && st.Committed >= r.due.Load()
-	case pb.Lease_LeaseTimeToLive_FullMethodName:
-		return r.s.node.Glance().Applied > 0
-	}
-	return false
+// hadNoEffect reports whether err shows that a request was refused before it was proposed.
+func hadNoEffect(err error) bool {
+	return errors.Is(err, muster.ErrDiskFull) || errors.Is(err, muster.ErrNotMember) ||
+		errors.Is(err, rpctypes.ErrGRPCNoLeader)
 }
 
 // holdWhileCatchingUp delays a request until it is known whether a member that has just started is far behind. A write
@@ -122,18 +115,15 @@ func (r *redirect) awaitVerdict(ctx context.Context) {
 
 // stream refuses new streams while clients are sent away, and ends the watches, which would get no more events.
 func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	// A member that has any state forwards renewals without its disk and its applier.
-	renews := func() bool {
-		return info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName && r.s.node.Glance().Applied > 0
-	}
-	if !r.anyMemberServes(info.FullMethod, nil) || renews() {
+	rule := route.OfRPC(info.FullMethod, nil).Redirect
+	if r.keeps(rule) {
 		return next(srv, stream)
 	}
 	v := r.verdict.Load()
 	if v.cause != nil {
 		return cannotServe(v.cause)
 	}
-	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName && r.isJoining() { // a lease can't wait for the verdict
+	if rule == route.KeepWithData && r.isJoining() { // a lease could expire before there is a verdict
 		return cannotServe(errors.New("it has not received the cluster's data yet"))
 	}
 	if !info.IsClientStream {
@@ -142,7 +132,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	defer context.AfterFunc(v.replaced, func() {
-		if !renews() {
+		if !r.keeps(rule) {
 			cancel()
 		}
 	})()

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/service"
@@ -37,15 +38,29 @@ const (
 	checkLinearizable = "linearizable_read"
 )
 
+// obstacles is a list of obstacles.
+type obstacles []obstacle
+
+// first returns the error of the first obstacle for which counts returns true, or nil.
+func (all obstacles) first(counts func(obstacle) bool) error {
+	if i := slices.IndexFunc(all, counts); i >= 0 {
+		return all[i].err
+	}
+	return nil
+}
+
 // obstacles returns why this member can't serve now, or nothing if it can. All health checks, `muster why`, the metric
 // muster_serving and the client port follow from it. It does not block.
-func (s *Server) obstacles() (out []obstacle) {
+func (s *Server) obstacles() obstacles { return s.obstaclesOf(s.node.Status()) }
+
+// obstaclesOf is like [Server.obstacles] for a caller that has the node's status.
+func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	add := func(o obstacle) {
 		if o.err != nil {
 			out = append(out, o)
 		}
 	}
-	st, why := s.node.Status(), s.nodeWhy()
+	why := s.nodeWhy()
 	self, _ := st.Member(st.Self.ID)
 	because := func(text string) error {
 		if len(why) > 0 {
@@ -72,7 +87,8 @@ func (s *Server) obstacles() (out []obstacle) {
 		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is almost full"), local: true})
 	case self.DiskStalled > 0:
 		cutOff := st.Leader != 0 && s.node.Glance().Leader == 0
-		add(obstacle{check: checkDisk, err: fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled)), local: cutOff})
+		err := fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled))
+		add(obstacle{check: checkDisk, err: err, local: cutOff})
 	case self.ApplyStalled > 0:
 		add(obstacle{check: checkDisk, err: fmt.Errorf("the store has been stalled for %s", event.Span(self.ApplyStalled))})
 	}
@@ -86,6 +102,12 @@ func (s *Server) obstacles() (out []obstacle) {
 		add(obstacle{check: checkLinearizable, err: errors.New("the migration has not copied all data of etcd yet")})
 	case st.Leader == 0:
 		add(obstacle{check: checkLinearizable, err: because("RAFT NO LEADER")}) // as in etcd
+	case st.Committed > 0 && st.Committed == s.redirect.stuckAt.Load(): // reads work, because they need no disk
+		err := errors.New("new entries of the log are not being committed, because no quorum of voters has written them")
+		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
+	case !s.isCaughtUp() && st.Applied < st.Committed:
+		err := fmt.Errorf("it has just started, and has applied the log up to index %d of %d", st.Applied, st.Committed)
+		add(obstacle{check: checkLinearizable, err: err, unexplained: true})
 	}
 	if due := s.redirect.due.Load(); st.Applied < due {
 		err := fmt.Errorf("it has applied the log up to index %d, and another member had applied index %d more than %s ago",
@@ -97,19 +119,13 @@ func (s *Server) obstacles() (out []obstacle) {
 	if self.DueToVote || st.Joint && self.Replaces != 0 {
 		add(obstacle{check: checkVote, err: errors.New("this member replaces a voter, and doesn't vote yet"), unexplained: true})
 	}
-	if s.leaving.Load() {
+	switch {
+	case s.leaving.Load():
 		add(obstacle{check: checkStopping, err: errors.New("the server is stopping"), unexplained: s.node.Err() == nil})
+	case st.State == "stopped": // for example because its data is damaged; closing the store may take long
+		add(obstacle{check: checkStopping, err: because("the member has stopped")})
 	}
 	return out
-}
-
-// firstObstacle returns the error of the first obstacle for which counts returns true, or nil.
-func (s *Server) firstObstacle(counts func(obstacle) bool) error {
-	all := s.obstacles()
-	if i := slices.IndexFunc(all, counts); i >= 0 {
-		return all[i].err
-	}
-	return nil
 }
 
 // makesUnready reports whether clients should use another member because of o. The alarm NOSPACE is raised on all
@@ -118,7 +134,7 @@ func (o obstacle) makesUnready() bool { return o.check != pb.AlarmType_NOSPACE.S
 
 // isServing reports whether clients should use this member.
 func (s *Server) isServing() bool {
-	return s.isCaughtUp() && s.firstObstacle(obstacle.makesUnready) == nil
+	return s.isCaughtUp() && s.obstacles().first(obstacle.makesUnready) == nil
 }
 
 // isCaughtUp reports whether this member has caught up with a leader since it was started.
@@ -135,7 +151,7 @@ func (s *Server) isCaughtUp() bool {
 func (s *Server) servingService() service.Service {
 	return service.Service{
 		Why: func() (reasons []event.Reason) {
-			if err := s.firstObstacle(func(o obstacle) bool { return o.unexplained }); err != nil {
+			if err := s.obstacles().first(func(o obstacle) bool { return o.unexplained }); err != nil {
 				reasons = append(reasons, diagnose.NotServing(err))
 			}
 			return reasons

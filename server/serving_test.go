@@ -162,3 +162,35 @@ func TestNobodyIsSentAwayWhileAllMembersAreSlow(t *testing.T) {
 		}
 	})
 }
+
+// Reads still work then, so a health check that only reads would not notice.
+func TestNoMemberIsHealthyWhileNoQuorumWrites(t *testing.T) {
+	for _, role := range []string{"leader", "follower"} {
+		t.Run("only the disk of the "+role+" works", func(t *testing.T) {
+			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+				hosts, working := c.Found(3, nil), c.Leader()
+				if role == "follower" {
+					working = c.Followers()[0]
+				}
+				for _, h := range hosts {
+					if h != working {
+						h.SetSyncDelay(time.Minute)
+					}
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+				defer cancel()
+				if _, err := pb.NewKVClient(working.Conn()).Put(ctx, &pb.PutRequest{Key: []byte("k")}); err == nil {
+					t.Fatal("the put has succeeded")
+				}
+				if _, err := working.Get(t.Context(), "/health"); err == nil || len(working.Server().Why()) == 0 {
+					t.Errorf("/health returns %v, and why says %v", err, working.Server().Why())
+				}
+				for _, h := range hosts {
+					h.SetSyncDelay(0)
+				}
+				time.Sleep(time.Minute)
+				eventually.NoError(t, "it serves again", func() error { return checkServing(t.Context(), working, true) })
+			})
+		})
+	}
+}

@@ -24,14 +24,14 @@ type Section struct {
 
 var (
 	// overview is for routes that show no keys and no secrets, and help to find faults.
-	overview = Rule{Anyone, AnyState, Routine}
-	public   = Rule{Public, AnyState, Routine}
+	overview = Rule{Anyone, AnyState, Routine, Keep}
+	public   = Rule{Public, AnyState, Routine, Keep}
 	// rootReads is for routes that give root data or secrets.
-	rootReads = Rule{Root, Latest, Access}
+	rootReads = Rule{Root, Latest, Access, Keep}
 	// consoleKeys is for the console's key browser, whose handlers use the checks of etcd's API.
-	consoleKeys = Rule{ByRequest, AnyState, Forwarded}
+	consoleKeys = Rule{ByRequest, AnyState, Forwarded, Keep}
 	// profiles must also work without a quorum. See [OpenProfiles].
-	profiles = Rule{Root, SinceJoin, Routine}
+	profiles = Rule{Root, SinceJoin, Routine, Keep}
 )
 
 // Program is the route of the handlers that an embedding program adds.
@@ -79,19 +79,19 @@ var Sections = []Section{
 			Doc: "`?addr=host:port` allows the node at that peer address to join"},
 		{Pattern: "POST /v1/transfer", Command: "`transfer`",
 			Doc: "transfers leadership, to `?to=` or to the most up-to-date voter"},
-		{Pattern: "POST /v1/abandon-genesis", Rule: Rule{Root, LocalOrNoCluster, Change}, Command: "`abandon-genesis`",
+		{Pattern: "POST /v1/abandon-genesis", Rule: Rule{Root, LocalOrNoCluster, Change, Keep}, Command: "`abandon-genesis`",
 			Doc: "`?gone=n2,n3` gives up founding a cluster with these nodes"},
 	}},
 	{"trust", []Route{
-		{Pattern: "GET /v1/trust", Rule: Rule{Root, Latest, Read}, Command: "`cert status`, `token list`",
+		{Pattern: "GET /v1/trust", Rule: Rule{Root, Latest, Read, Keep}, Command: "`cert status`, `token list`",
 			Doc: "`Trust`: the authorities with their certificates, and the IDs of the tokens"},
 		{Pattern: "GET /v1/trust/authorities", Rule: overview, Command: "`cert ca`",
 			Doc: "only the authorities"},
 		{Pattern: "POST /v1/trust/certificates", Command: "`cert client`",
 			Doc: "`user`, `public_key` in PEM, and `ttl_ns` in nanoseconds. The response is a `Certificate`."},
-		{Pattern: "POST /v1/trust/renew", Rule: Rule{Certificate, Latest, Change}, Command: "`cert renew`",
+		{Pattern: "POST /v1/trust/renew", Rule: Rule{Certificate, Latest, Change, Keep}, Command: "`cert renew`",
 			Doc: "none; renews the certificate of the connection. The response is a `Certificate`."},
-		{Pattern: "GET /v1/trust/certificates", Rule: Rule{Root, Latest, Read}, Command: "`cert list`",
+		{Pattern: "GET /v1/trust/certificates", Rule: Rule{Root, Latest, Read, Keep}, Command: "`cert list`",
 			Doc: "`pki.Certificates`: the client certificates that have not expired"},
 		{Pattern: "POST /v1/trust/certificates/{serial}/revoke", EndsCredentials: true, Command: "`cert revoke`",
 			Doc: "for one that is not listed, `certificate` in PEM or `unlisted`. The response is a `Revocation`."},
@@ -120,7 +120,7 @@ var Sections = []Section{
 			Doc: "the same, with `verify_job`"},
 		{Pattern: "POST /v1/backup/dismiss", Command: "`backup dismiss`",
 			Doc: "none"},
-		{Pattern: "GET /v1/backup/list", Rule: Rule{Root, Latest, Read}, Command: "`backup list`",
+		{Pattern: "GET /v1/backup/list", Rule: Rule{Root, Latest, Read, Keep}, Command: "`backup list`",
 			Doc: "the periods that can be restored, and the full backups"},
 		{Pattern: "GET /v1/backup/files", Rule: rootReads, Command: "`backup undo`, `backup export`",
 			Doc: "`files` of the cluster's series in `?folder=` whose names follow `?after=`, and whether there are `more`"},
@@ -147,17 +147,17 @@ var Sections = []Section{
 		{Pattern: "GET /readyz/{check}", Rule: public, OtherSites: true, Doc: "one of these checks"},
 		{Pattern: "GET /version", Rule: public, OtherSites: true, Doc: "the versions of muster and of etcd's API"},
 		{Pattern: "GET /metrics", Rule: overview, OtherSites: true, Doc: "[metrics](monitoring.md)"},
-		{Pattern: "/v3/", Rule: Rule{AsRPC, AnyState, Forwarded}, OtherSites: true, Via: "json", Doc: "[etcd's API as JSON](http.md)"},
-		{Pattern: "/v3beta/", Rule: Rule{AsRPC, AnyState, Forwarded}, OtherSites: true, Via: "json", Doc: "the same, as in etcd 3.3"},
+		{Pattern: "/v3/", Rule: Rule{AsRPC, AnyState, Forwarded, Keep}, OtherSites: true, Via: "json", Doc: "[etcd's API as JSON](http.md)"},
+		{Pattern: "/v3beta/", Rule: Rule{AsRPC, AnyState, Forwarded, Keep}, OtherSites: true, Via: "json", Doc: "the same, as in etcd 3.3"},
 		{Pattern: "/debug/pprof/", Rule: profiles, Doc: "Go's profiles, with `--enable-pprof`"},
-		{Pattern: "GET /console", Rule: Rule{Login, AnyState, Routine}, Doc: "the [console](console.md)"},
-		{Pattern: "GET /console/{$}", Rule: Rule{Login, AnyState, Routine}, Doc: "a redirect to the console"},
-		{Pattern: "GET /console/{file}", Rule: Rule{Login, AnyState, Routine}, Doc: "the console's files"},
+		{Pattern: "GET /console", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "the [console](console.md)"},
+		{Pattern: "GET /console/{$}", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "a redirect to the console"},
+		{Pattern: "GET /console/{file}", Rule: Rule{Login, AnyState, Routine, Keep}, Doc: "the console's files"},
 	}},
 	// These routes are private to the console's page, so the documentation doesn't list them.
 	{"", []Route{
 		{Pattern: "GET /console/api/cluster", Rule: overview, Via: "console"},
-		{Pattern: "POST /console/api/sign-in", Rule: Rule{Login, AnyState, Forwarded}, Via: "console"},
+		{Pattern: "POST /console/api/sign-in", Rule: Rule{Login, AnyState, Forwarded, Keep}, Via: "console"},
 		{Pattern: "POST /console/api/session", Rule: consoleKeys, Via: "console"},
 		{Pattern: "POST /console/api/list", Rule: consoleKeys, Via: "console"},
 		{Pattern: "POST /console/api/get", Rule: consoleKeys, Via: "console"},

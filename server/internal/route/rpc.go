@@ -9,75 +9,80 @@ import (
 // OfRPC returns the rule for a gRPC call. req is nil for streams.
 func OfRPC(method string, req any) Rule {
 	switch method {
-	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName, pb.Lease_LeaseLeases_FullMethodName,
+	case pb.KV_Range_FullMethodName:
+		if r, ok := req.(*pb.RangeRequest); ok && r.GetSerializable() {
+			return Rule{ByRequest, SinceJoin, Read, KeepWithData}
+		}
+		return Rule{ByRequest, SinceJoin, Read, SendAway}
+	case pb.KV_RangeStream_FullMethodName, pb.Lease_LeaseLeases_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName,
 		pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName:
-		return Rule{ByRequest, SinceJoin, Read}
+		return Rule{ByRequest, SinceJoin, Read, SendAway}
 	case pb.KV_Txn_FullMethodName:
 		if txn, ok := req.(*pb.TxnRequest); ok && ReadOnly(txn) {
-			return Rule{ByRequest, SinceJoin, Read}
+			return Rule{ByRequest, SinceJoin, Read, SendAway}
 		}
-		return Rule{ByRequest, SinceJoin, Change}
+		return Rule{ByRequest, SinceJoin, Change, SendAway}
 	case pb.KV_Put_FullMethodName, pb.KV_DeleteRange_FullMethodName,
 		pb.Auth_AuthEnable_FullMethodName, pb.Auth_AuthDisable_FullMethodName,
 		pb.Auth_UserAdd_FullMethodName, pb.Auth_UserDelete_FullMethodName, pb.Auth_UserChangePassword_FullMethodName,
 		pb.Auth_UserGrantRole_FullMethodName, pb.Auth_UserRevokeRole_FullMethodName,
 		pb.Auth_RoleAdd_FullMethodName, pb.Auth_RoleDelete_FullMethodName,
 		pb.Auth_RoleGrantPermission_FullMethodName, pb.Auth_RoleRevokePermission_FullMethodName:
-		return Rule{ByRequest, SinceJoin, Change}
+		return Rule{ByRequest, SinceJoin, Change, SendAway}
 	case pb.Watch_Watch_FullMethodName: // permissions are checked only when a watch is created
-		return Rule{ByRequest, SinceStart, Access}
+		return Rule{ByRequest, SinceStart, Access, SendAway}
 	case pb.KV_Compact_FullMethodName:
-		return Rule{Root, Latest, Change}
+		return Rule{Root, Latest, Change, SendAway}
 
 	case pb.Lease_LeaseGrant_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName:
-		return Rule{User, SinceJoin, Change}
-	case pb.Lease_LeaseTimeToLive_FullMethodName:
-		return Rule{User, SinceJoin, Read}
+		return Rule{User, SinceJoin, Change, SendAway}
+	case pb.Lease_LeaseTimeToLive_FullMethodName: // the leader answers this and the next
+		return Rule{User, SinceJoin, Read, KeepWithData}
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
-		return Rule{ByRequest, SinceJoin, Routine}
+		return Rule{ByRequest, SinceJoin, Routine, KeepWithData}
 
 	// Locks and elections send requests to the other services, which check the state.
 	case v3lockpb.Lock_Lock_FullMethodName, v3lockpb.Lock_Unlock_FullMethodName,
 		v3electionpb.Election_Campaign_FullMethodName, v3electionpb.Election_Proclaim_FullMethodName,
 		v3electionpb.Election_Resign_FullMethodName:
-		return Rule{ByRequest, AnyState, Change}
+		return Rule{ByRequest, AnyState, Change, SendAway}
 	case v3electionpb.Election_Leader_FullMethodName:
-		return Rule{ByRequest, AnyState, Read}
+		return Rule{ByRequest, AnyState, Read, SendAway}
 	case v3electionpb.Election_Observe_FullMethodName:
-		return Rule{ByRequest, AnyState, Access}
+		return Rule{ByRequest, AnyState, Access, SendAway}
 
 	// These two handlers wait for a read index.
 	case pb.Auth_Authenticate_FullMethodName:
-		return Rule{Login, AnyState, Access}
+		return Rule{Login, AnyState, Access, KeepWithLog}
 	case pb.Auth_AuthStatus_FullMethodName:
-		return Rule{Anyone, AnyState, Routine}
+		return Rule{Anyone, AnyState, Routine, SendAway}
 
 	case pb.Cluster_MemberList_FullMethodName:
-		return Rule{User, LocalOrNoCluster, Read}
+		return Rule{User, LocalOrNoCluster, Read, Keep}
 	case pb.Cluster_MemberAdd_FullMethodName, pb.Cluster_MemberRemove_FullMethodName, pb.Cluster_MemberUpdate_FullMethodName,
 		pb.Cluster_MemberPromote_FullMethodName, pb.Maintenance_MoveLeader_FullMethodName:
-		return Rule{Root, Latest, Change}
+		return Rule{Root, Latest, Change, Keep}
 
 	case pb.Maintenance_Status_FullMethodName:
-		return Rule{User, LocalOrNoCluster, Routine}
+		return Rule{User, LocalOrNoCluster, Routine, Keep}
 	case pb.Maintenance_Alarm_FullMethodName:
 		if r, ok := req.(*pb.AlarmRequest); ok && r.GetAction() == pb.AlarmRequest_GET {
-			return Rule{User, SinceJoin, Routine}
+			return Rule{User, SinceJoin, Routine, SendAway}
 		}
-		return Rule{Root, Latest, Change}
+		return Rule{Root, Latest, Change, SendAway}
 	case pb.Maintenance_Defragment_FullMethodName, pb.Maintenance_Downgrade_FullMethodName:
-		return Rule{Root, SinceJoin, Change}
+		return Rule{Root, SinceJoin, Change, Keep}
 	case pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName:
-		return Rule{Root, SinceJoin, Read}
+		return Rule{Root, SinceJoin, Read, Keep}
 	case pb.Maintenance_Snapshot_FullMethodName:
-		return Rule{Root, SinceJoin, Access}
+		return Rule{Root, SinceJoin, Access, Keep}
 
 	case "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/List", "/grpc.health.v1.Health/Watch":
-		return Rule{Public, AnyState, Routine}
+		return Rule{Public, AnyState, Routine, Keep}
 	case "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
 		"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo":
-		return Rule{Anyone, AnyState, Routine}
+		return Rule{Anyone, AnyState, Routine, Keep}
 	}
 	return Rule{}
 }

@@ -1,9 +1,9 @@
 // Package route says who may send each request to the client port, how recent the member's state must be to
-// decide that, and when the request gets into the audit log.
+// decide that, when the request gets into the audit log, and whether a member that can't serve sends it away.
 //
 // [Sections] is the table of HTTP routes, and [OfRPC] that of gRPC methods. All checks take their rules from
 // there, and docs/api.md is generated from the first. A route or a method that is in neither has the zero
-// [Rule], which is the strictest.
+// [Rule], which has the strictest checks.
 package route
 
 // Rule is what a route or a gRPC method requires.
@@ -11,6 +11,7 @@ type Rule struct {
 	Permission Permission
 	State      State
 	Audit      Audit
+	Redirect   Redirect
 }
 
 // Permission says who may send a request.
@@ -81,4 +82,20 @@ const (
 	// Forwarded is for HTTP requests that become gRPC calls or reads of the store, which get the record. The HTTP
 	// request is recorded if it fails earlier.
 	Forwarded
+)
+
+// Redirect says what happens to a gRPC call while a member sends its clients to other members.
+type Redirect byte
+
+const (
+	// Keep is for requests that the member serves in any case: those about the member itself, and those with which an
+	// operator repairs a cluster.
+	Keep Redirect = iota
+	// KeepWithData is for requests that a member can serve from an old store. They are sent away only if the member
+	// has not received the cluster's state yet.
+	KeepWithData
+	// KeepWithLog is for requests that need a recent log, but don't wait until it is applied.
+	KeepWithLog
+	// SendAway is for requests that need a recent store or a working disk.
+	SendAway
 )
