@@ -66,6 +66,9 @@ func newRedirect(s *Server) *redirect {
 // maxLag returns how long a member may be behind the others before its clients are sent away.
 func (r *redirect) maxLag() time.Duration { return 2 * max(r.s.services.ElectionTimeout, time.Second) }
 
+// sendsAway reports whether clients are sent to other members now.
+func (r *redirect) sendsAway() bool { return r.verdict.Load().cause != nil }
+
 func (r *redirect) service() service.Service {
 	return service.Service{Run: r.run, Requests: map[byte]muster.RequestHandler{service.ServingRequest: r.answer}}
 }

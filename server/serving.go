@@ -84,7 +84,7 @@ func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	case slices.ContainsFunc(why, diagnose.IsDiskFull):
 		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is full"), local: true})
 	case s.reserve.WillFill():
-		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is almost full"), local: true})
+		add(obstacle{check: checkDisk, err: errors.New("the disk of this member is about to fill up"), local: true})
 	case self.DiskStalled > 0:
 		cutOff := st.Leader != 0 && s.node.Glance().Leader == 0
 		err := fmt.Errorf("the disk has been stalled for %s", event.Span(self.DiskStalled))
@@ -151,7 +151,12 @@ func (s *Server) isCaughtUp() bool {
 func (s *Server) servingService() service.Service {
 	return service.Service{
 		Why: func() (reasons []event.Reason) {
-			if err := s.obstacles().first(func(o obstacle) bool { return o.unexplained }); err != nil {
+			all := s.obstacles()
+			err := all.first(func(o obstacle) bool { return o.unexplained })
+			if cause := all.first(isLocal); cause != nil && s.redirect.sendsAway() && !s.node.Glance().ClusterID.IsZero() {
+				err = fmt.Errorf("it sends them to the other members, because %w", cause)
+			}
+			if err != nil {
 				reasons = append(reasons, diagnose.NotServing(err))
 			}
 			return reasons

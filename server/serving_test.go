@@ -13,6 +13,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/servertest"
 )
@@ -81,6 +82,15 @@ func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
 				}
 				if err := checkServing(t.Context(), full, false); err != nil {
 					t.Error(err)
+				}
+				if !hasReason(full, event.CodeNotServing) {
+					t.Errorf("why doesn't say that clients are sent away: %v", full.Server().Why())
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				_, err := pb.NewMaintenanceClient(full.Conn()).Defragment(ctx, &pb.DefragmentRequest{})
+				if status.Code(err) != codes.ResourceExhausted {
+					t.Errorf("defragmentation ends with %v, want that the disk is full", err)
 				}
 				full.SetCapacity(100<<20, 0)
 				eventually.NoError(t, "it serves again", func() error { return checkServing(t.Context(), full, true) })

@@ -38,6 +38,7 @@ var alarmAdvice = []adviceCase{
 			disarmAndWrite(w)
 		},
 	}},
+	{"AlarmNoSpaceGone", "n1", func(w *world) { w.found("n1"); w.raise(pb.AlarmType_NOSPACE, 7) }, steps{disarm: nil}},
 	{"AlarmCorrupt", "n1", corruptIn(three, "n2"), steps{"an empty data directory and --join-only": replaceCorrupt}},
 	{"AlarmNoSpaceCorrupt AlarmCorrupt", "n1", func(w *world) {
 		corruptIn(three, "n2")(w)

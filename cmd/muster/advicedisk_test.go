@@ -40,6 +40,9 @@ var diskAdvice = []adviceCase{
 	{"DiskReserve AlarmNoSpace", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{short: true}) }, steps{
 		"free some space": func(w *world) { repairsDisks(w); time.Sleep(time.Second) },
 	}},
+	{"DiskReserveInodes", "n1", func(w *world) { w.found("n1"); w.breakDisk("n1", "", diskFault{fewInodes: true}) }, steps{
+		"delete files of other programs": func(w *world) { repairsDisks(w); time.Sleep(time.Second) },
+	}},
 	{"NotServing", "n3", logWith(diskFault{delay: time.Hour}), steps{"check its disk": repairsDisks}},
 	{"DiskFull", "n3", logWith(diskFault{write: syscall.ENOSPC}), steps{"free some space": repairsDisks}},
 	{"DiskFullStopped", "n3", logWith(diskFault{sync: syscall.ENOSPC}), steps{"start it again": starts("n3")}},
@@ -97,6 +100,7 @@ type diskFault struct {
 	delay       time.Duration // of each sync
 	low         bool          // the disk is almost full
 	short       bool          // the disk has less free space than the reserve
+	fewInodes   bool          // the disk has fewer free inodes than the reserve
 
 	prefix   string
 	repaired chan struct{}
@@ -125,6 +129,9 @@ func (d *faultyDisk) faultOf(name string) diskFault {
 func (d *faultyDisk) Usage(name string) (fsys.Usage, error) {
 	if d.faultOf(name + "/").short {
 		return fsys.Usage{Free: 50 << 20, Total: 100 << 30}, nil
+	}
+	if d.faultOf(name + "/").fewInodes {
+		return fsys.Usage{Free: 50 << 30, Total: 100 << 30, FreeInodes: 1, Inodes: 1 << 20}, nil
 	}
 	if d.faultOf(name).low {
 		return fsys.Usage{Free: 500 << 20, Total: 100 << 30}, nil

@@ -11,6 +11,10 @@ var (
 		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
 		"delete keys and compact; or free some space on its disk, or restart the members one at a time with a larger "+
 			"--quota-backend-bytes; then run `muster alarm disarm`")
+	AlarmNoSpaceGone = reason[func(member string) Reason](event.CodeAlarmNoSpace,
+		"no member takes puts: the alarm NOSPACE was raised for {member}, which is not in this cluster; "+
+			"it was removed, or the alarm was restored from a snapshot",
+		"run `muster alarm disarm`; a member that is short of space raises the alarm again")
 	AlarmNoSpaceCorrupt = reason[func(member string) Reason](event.CodeAlarmNoSpace, "",
 		"follow the advice for the alarm CORRUPT first: that alarm refuses deletes, and `muster alarm disarm` clears both alarms")
 	AlarmCorrupt = reason[func(member string) Reason](event.CodeAlarmCorrupt,

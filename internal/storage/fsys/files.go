@@ -66,7 +66,7 @@ func MkdirTemp(fsys FS, parent, prefix string) (string, error) {
 // CreateTemp is like [MkdirTemp] for a file, which it opens for reading and writing.
 func CreateTemp(fsys FS, parent, prefix string) (f File, name string, err error) {
 	if fsys == OS {
-		f, err := os.CreateTemp(parent, prefix)
+		f, err := descriptors.Open(func() (*os.File, error) { return os.CreateTemp(parent, prefix) })
 		if err != nil {
 			return nil, "", err
 		}

@@ -96,7 +96,9 @@ func isEndless(r *http.Request) bool {
 	if !ok {
 		path, ok = strings.CutPrefix(r.URL.Path, "/v3beta/")
 	}
-	return ok && (path == "watch" || path == "election/observe" || strings.EqualFold(r.Header.Get("Upgrade"), "websocket"))
+	renews := path == "lease/keepalive" && r.ContentLength < 0 // the client sends a request for each renewal
+	webSocket := strings.EqualFold(r.Header.Get("Upgrade"), "websocket")
+	return ok && (path == "watch" || path == "election/observe" || renews || webSocket)
 }
 
 // begin marks slot as in use until end is called.

@@ -58,6 +58,8 @@ func Why(st *cluster.Status, alarms []*pb.AlarmMember) []event.Reason {
 		switch {
 		case a.GetAlarm() == pb.AlarmType_NOSPACE && corrupt:
 			r = diagnose.AlarmNoSpaceCorrupt(who)
+		case a.GetAlarm() == pb.AlarmType_NOSPACE && !known:
+			r = diagnose.AlarmNoSpaceGone(who)
 		case a.GetAlarm() == pb.AlarmType_NOSPACE:
 			r = diagnose.AlarmNoSpace(who)
 		case a.GetAlarm() != pb.AlarmType_CORRUPT:

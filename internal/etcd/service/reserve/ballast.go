@@ -15,8 +15,8 @@ import (
 // ballastDir is the subdirectory of the data directory that holds the ballast.
 const ballastDir = "reserve"
 
-// ballast is a set of files without meaning. It holds space and inodes that no other program can take, and is
-// deleted in parts when the member needs them. The files are never synced, because their loss does no harm.
+// ballast is a set of files with random content. They hold space and inodes that no other program can take, and are
+// deleted one by one when the member needs room. The files are never synced, because their loss does no harm.
 // Only one goroutine may use a ballast.
 type ballast struct {
 	fs    fsys.FS
@@ -35,7 +35,7 @@ func newBallast(fs fsys.FS, dataDir string) *ballast {
 	return b
 }
 
-// load finds the files on the disk. It ignores files that it did not name.
+// load finds the files on the disk. It ignores files with other names.
 func (b *ballast) load() {
 	names, _ := b.fs.List(b.dir) // the directory may be missing
 	b.files = nil

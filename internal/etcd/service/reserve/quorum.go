@@ -73,6 +73,6 @@ func (r *Reserve) stepDown(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.m.RequestTimeout)
 	defer cancel()
 	if err := r.m.Node.Transfer(ctx, st.roomy); err != nil {
-		r.m.Log.Debug("the disk is almost full, but leadership was not transferred", "err", err)
+		r.m.Log.Debug("the disk is about to fill up, but leadership was not transferred", "err", err)
 	}
 }

@@ -2,10 +2,15 @@ package reserve
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/diagnose"
 	"github.com/musterhq/muster/internal/etcd/service"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/wait"
@@ -13,21 +18,48 @@ import (
 )
 
 const (
-	// reclaimAttempts limits how often tables are rewritten in a row on a full disk. Each attempt keeps what the
-	// one before has achieved.
+	// reclaimAttempts limits how often tables are rewritten in a row on a full disk. Each attempt continues where
+	// the previous one has failed.
 	reclaimAttempts = 4
 	// reclaimRetry is the time after which a reclaim that has failed is repeated.
 	reclaimRetry = 30 * time.Second
 	// shipWait limits how long Reclaim waits for backups to ship the compacted history.
 	shipWait = 30 * time.Second
+	// stuckWait is how long Reclaim waits on a full disk while the other members have room.
+	stuckWait = 2 * time.Second
 	// deleteWait limits how long the store may take to delete the tables that it has replaced.
 	deleteWait = time.Second
 	poll       = 20 * time.Millisecond
 )
 
 // Reclaim frees the space of compacted history if the disk is almost short of space. It returns when that is done.
-// If ctx ends first, the work continues.
+// If ctx ends first, the work continues. The error is [muster.ErrDiskFull] if the disk is too full to follow the cluster.
 func (r *Reserve) Reclaim(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { cancel(r.awaitStuck(ctx)) }()
+	err := r.reclaimNow(ctx)
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, muster.ErrDiskFull) {
+		return cause
+	}
+	return err
+}
+
+// awaitStuck returns an error when ctx ends, or when a write has waited for stuckWait although the cluster goes on.
+// The member can't apply the compaction then.
+func (r *Reserve) awaitStuck(ctx context.Context) error {
+	for moved := time.Now(); time.Since(moved) < stuckWait; {
+		if err := wait.Sleep(ctx, releasePause); err != nil {
+			return err
+		}
+		if !r.state.Load().spared || !slices.ContainsFunc(r.node.Why(), diagnose.IsDiskFull) {
+			moved = time.Now()
+		}
+	}
+	return fmt.Errorf("%w; free some space outside the data directory, or replace the member", muster.ErrDiskFull)
+}
+
+func (r *Reserve) reclaimNow(ctx context.Context) error {
 	if err := r.checks.await(ctx); err != nil || r.state.Load().plentiful() {
 		return err
 	}
@@ -46,7 +78,7 @@ func (r *Reserve) Reclaim(ctx context.Context) error {
 }
 
 // awaitCompaction waits until this member may purge all history that the cluster has compacted. It gives up after
-// half of the caller's time: what is held longer is reclaimed later.
+// half of the caller's time: history that backups hold for longer is reclaimed later.
 func (r *Reserve) awaitCompaction(ctx context.Context) {
 	limit := shipWait
 	if deadline, ok := ctx.Deadline(); ok {

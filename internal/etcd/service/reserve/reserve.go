@@ -5,7 +5,8 @@
 // quorum, the cluster goes on. Otherwise the member raises the alarm NOSPACE, which refuses puts as in etcd. It clears
 // that alarm when there is room again.
 //
-// Other programs can take free space at any time. So a part of the reserve is held in files, the ballast.
+// Other programs can take free space at any time. So a part of the reserve is held in files, the ballast. Messages and
+// the manual call them reserve files.
 package reserve
 
 import (
@@ -141,8 +142,12 @@ func (r *Reserve) why() []event.Reason {
 	if !st.short() {
 		return nil
 	}
-	available, needed := st.describe()
-	return []event.Reason{diagnose.DiskReserve(available, r.m.DataDir, needed)}
+	have, need := st.available(), st.needed()
+	if st.total.bytes > 0 && have.bytes < need.bytes {
+		return []event.Reason{diagnose.DiskReserve(event.Bytes(have.bytes), r.m.DataDir, event.Bytes(need.bytes))}
+	}
+	inodes := func(a amount) string { return event.Count(int(a.inodes), "inode") }
+	return []event.Reason{diagnose.DiskReserveInodes(inodes(have), r.m.DataDir, inodes(need))}
 }
 
 // Admit reports whether a request that adds cost bytes to the store leaves the reserve intact. It may wait for a
@@ -204,7 +209,7 @@ func (r *Reserve) Check(ctx context.Context) {
 // Refuses reports whether puts are refused for lack of space.
 func (r *Reserve) Refuses() bool { return r != nil && r.state.Load().refuses }
 
-// WillFill reports whether this member's disk is almost full, while the cluster goes on taking puts.
+// WillFill reports whether this member's disk is about to fill up, while the cluster goes on taking puts.
 func (r *Reserve) WillFill() bool {
 	if r == nil {
 		return false

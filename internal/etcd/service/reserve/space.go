@@ -1,9 +1,5 @@
 package reserve
 
-import (
-	"github.com/musterhq/muster/event"
-)
-
 // amount is an amount of disk space.
 type amount struct{ bytes, inodes int64 }
 
@@ -16,11 +12,11 @@ type space struct {
 	storeBytes int64 // including unflushed data
 	tables     int64 // files of the store
 	unflushed  int64 // bytes
-	rewriting  int64 // bytes that the store has written for an unfinished rewrite, which the reserve is meant for
+	rewriting  int64 // bytes of unfinished rewrites; they count as available, because the reserve is meant for them
 	rewrites   int64 // number of rewrites so far
 }
 
-// marginInodes covers the files of a new log segment, of a flush, and those of a snapshot that are no tables.
+// marginInodes covers the files of a new log segment, of a flush, and the files of a snapshot other than tables.
 const marginInodes = 24
 
 // margin returns the space that is kept for the log, for flushes, and for the puts in flight.
@@ -39,11 +35,15 @@ func (s space) ballastTarget() amount {
 
 // needed returns the size of the reserve, which includes the ballast.
 //
-// Deleted data leaves the disk only when its tables are rewritten, and the old tables stay until the next
-// snapshot. A small store is rewritten in one step, and a large one in many. A snapshot has a hard link to each
-// table, and some file systems count links as inodes. `snapshot save` needs no space; see kv.Store.Export.
+// Deleted data leaves the disk only when its tables are rewritten, and the old tables stay until the next snapshot. A
+// store of up to about 256 MiB may be rewritten in one step. A larger one has more levels, so it is rewritten in several
+// steps, with snapshots between them. A snapshot has a hard link to each table, and some file systems count links as
+// inodes. `snapshot save` needs no space; see kv.Store.Export.
 func (s space) needed() amount {
-	rewrite := amount{min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64), s.tables + min(s.tables, 256)}
+	rewrite := amount{
+		bytes:  min(s.storeBytes, 256<<20+s.storeBytes/8, 1<<30+s.storeBytes/64),
+		inodes: s.tables + min(s.tables, 256),
+	}
 	margin, ballast := s.margin(), s.ballastTarget()
 	return amount{
 		bytes:  margin.bytes + s.unflushed + rewrite.bytes + ballast.bytes,
@@ -108,13 +108,4 @@ func (s space) allowance() int64 {
 		room.bytes = room.inodes * tableBytes
 	}
 	return max(room.bytes/8, s.margin().bytes/8)
-}
-
-// describe returns the available and the needed space as text, in the unit that is short.
-func (s space) describe() (available, needed string) {
-	have, need := s.available(), s.needed()
-	if have.bytes < need.bytes {
-		return event.Bytes(have.bytes), event.Bytes(need.bytes)
-	}
-	return event.Count(int(have.inodes), "inode"), event.Count(int(need.inodes), "inode")
 }
