@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -243,6 +244,41 @@ func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A snapshot that is being sent keeps the compacted history on the disk.
+func TestStalledSnapshotSaveDoesNotKeepTheDiskFull(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(24<<20, 0) })[0]
+		client := etcdClientOf(t, c, h)
+		putUntilRefused(t, client, 1, 200_000)
+		conn, err := grpc.NewClient("passthrough:///"+h.ClientAddr(),
+			grpc.WithContextDialer(c.Net.Node(servertest.ClientHost).Dial),
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithInitialWindowSize(64<<10)) // otherwise gRPC receives the whole snapshot for the client
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		saving, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
+		if err == nil {
+			_, err = saving.Recv()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		deleted, err := client.Delete(t.Context(), "key/0")
+		if err == nil {
+			_, err = client.Compact(t.Context(), deleted.Header.Revision)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if err := putRandom(t.Context(), client, "k", 1); err != nil {
+			t.Errorf("a minute after the compaction: %v; why: %v", err, h.Server().Why())
+		}
+	})
 }
 
 // A program that is filling the disk would take the space.

@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"bytes"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,6 +24,9 @@ const (
 	maxSnapshots = 4
 	// defaultSnapshotTimeout is how long a client may take to receive one message.
 	defaultSnapshotTimeout = 5 * time.Minute
+	// noSpaceSpeedup divides that time while the alarm NOSPACE is raised. A snapshot that is being sent keeps
+	// compacted history on the disk.
+	noSpaceSpeedup = 10
 )
 
 // newSnapshotLimit returns the rate limit that all snapshots share, or nil.
@@ -48,9 +52,7 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 		return status.Errorf(codes.ResourceExhausted,
 			"muster: %d snapshots are being sent by this member already: try again when one is done, or ask another member", maxSnapshots)
 	}
-	timeout := s.snapshotTimeout
-	w := &snapshotWriter{out: out, limit: s.snapshotLimit, timeout: timeout, timer: time.NewTimer(timeout)}
-	w.timer.Stop() // it runs while a message is sent
+	w := &snapshotWriter{out: out, limit: s.snapshotLimit}
 	done := make(chan error, 1)
 	go func() { // ends with the stream, which gRPC ends when this method returns
 		defer func() { <-s.snapshots }()
@@ -60,16 +62,26 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, out grpc.ServerStre
 		}
 		done <- snapshot.Save(out.Context(), w, s.cfg.Store, opt)
 	}()
-	select {
-	case err := <-done:
-		if diskio.IsFull(err) {
-			return status.Errorf(codes.ResourceExhausted,
-				"muster: the member can't prepare a snapshot: %v; free some space, or start it with --snapshot-temp-dir", err)
+	tick := time.NewTicker(s.snapshotTimeout / noSpaceSpeedup / 4)
+	defer tick.Stop()
+	for {
+		select {
+		case err := <-done:
+			if diskio.IsFull(err) {
+				return status.Errorf(codes.ResourceExhausted,
+					"muster: the member can't prepare a snapshot: %v; free some space, or start it with --snapshot-temp-dir", err)
+			}
+			return s.toGRPC(err)
+		case <-tick.C:
 		}
-		return s.toGRPC(err)
-	case <-w.timer.C:
-		return status.Errorf(codes.DeadlineExceeded,
-			"muster: the snapshot was aborted, because its client has received nothing for %s", timeout)
+		timeout := s.snapshotTimeout
+		if s.isOutOfSpace() {
+			timeout /= noSpaceSpeedup
+		}
+		if since := w.sending.Load(); since != nil && time.Since(*since) >= timeout {
+			return status.Errorf(codes.DeadlineExceeded,
+				"muster: the snapshot was aborted, because its client has received nothing for %s", timeout)
+		}
 	}
 }
 
@@ -79,13 +91,12 @@ type snapshotWriter struct {
 	left    int64 // bytes that are not sent yet
 	percent int   // the progress that was sent last
 	limit   *rate.Limiter
-	timeout time.Duration
-	timer   *time.Timer
+	sending atomic.Pointer[time.Time] // since when a message is being sent; nil between messages
 }
 
 func (w *snapshotWriter) send(m *pb.SnapshotResponse) error {
-	w.timer.Reset(w.timeout)
-	defer w.timer.Stop()
+	w.sending.Store(new(time.Now()))
+	defer w.sending.Store(nil)
 	return w.out.Send(m)
 }
 
