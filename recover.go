@@ -49,6 +49,10 @@ type Inspection struct {
 	// Damage describes damage in the directory, or is "". The member repairs it when it starts after ForceNew.
 	// If its state machine lacks what that needs, Start fails; see [OpenRemains].
 	Damage string `json:"damage,omitempty"`
+
+	// HasLostWrites is true if the cluster has stopped because other members have lost acknowledged writes, and
+	// this member is the one to keep.
+	HasLostWrites bool `json:"has_lost_writes,omitempty"`
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -62,16 +66,20 @@ func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOu
 func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrites() }
 
 // Compare returns a positive number if r is the better member to re-form the cluster
-// around, because its log is more up to date (Raft thesis, section 3.6.1). A member that is
-// known to lack acknowledged writes is worse than the others of its generation, whatever its log is.
+// around, because its log is more up to date (Raft thesis, section 3.6.1). Within a generation,
+// HasLostWrites and LacksWrites count for more than the logs.
 func (r *Inspection) Compare(o *Inspection) int {
-	if r.Generation == o.Generation && r.LacksWrites() != o.LacksWrites() {
-		if r.LacksWrites() {
+	rank := func(r *Inspection) int {
+		switch {
+		case r.HasLostWrites:
+			return 1
+		case r.LacksWrites():
 			return -1
 		}
-		return 1
+		return 0
 	}
-	return cmp.Or(cmp.Compare(r.Generation, o.Generation), cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex))
+	return cmp.Or(cmp.Compare(r.Generation, o.Generation), rank(r)-rank(o),
+		cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex))
 }
 
 // Report is the name under which [Reformation] embeds an [Inspection].

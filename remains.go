@@ -29,6 +29,8 @@ type Remains struct {
 	OpenEnd   bool
 	// Alone is set if the node is the only member of its cluster. Otherwise other members may have more.
 	Alone bool
+	// BetterCopy is the name of a member that is known to have acknowledged writes that this node lacks, or "".
+	BetterCopy string
 	// Damage lists the damage outside MachineDir.
 	Damage []error
 
@@ -74,6 +76,8 @@ func OpenRemains(ctx context.Context, dir string) (*Remains, error) {
 	}
 	if err := d.Verify(datadir.PartIdentity); err != nil {
 		r.Damage = append(r.Damage, err)
+	} else {
+		r.BetterCopy, _ = read.State.BetterCopy(d.Identity().Incarnation.NodeID())
 	}
 	for _, s := range read.Snapshots {
 		err := s.Verify(snapshot.Until(ctx))

@@ -34,6 +34,16 @@ func (n instrumentedNode) Why() []event.Reason {
 	return slices.Concat(own, n.services.Why())
 }
 
+// checkData returns an error if this member is known to hold wrong data, or to lack acknowledged writes.
+func (n instrumentedNode) checkData() error {
+	for _, r := range n.member.Why() {
+		if r.Code == event.CodeConflictLogsDiffer && r.Peer != n.Status().Self.ID {
+			return errors.New("the cluster has lost acknowledged writes, and `muster why` names the member that has them")
+		}
+	}
+	return n.services.CheckData()
+}
+
 // Propose passes the command to the node, and counts failed proposals in the metrics. While backups are on,
 // it adds the time to the command. That time lies between the client's request and the response, so a restore
 // to a moment has every write that was acknowledged before it, and none that was sent after it.

@@ -210,7 +210,8 @@ func newServer(
 		s.reserve = reserve.New(s.services, n)
 	}
 	s.redirect, s.nodeWhy = newRedirect(s), node.Why
-	s.node = instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
+	instrumented := instrumentedNode{reservingNode{node, s.reserve}, cb.metrics, s.services}
+	s.node = instrumented
 	s.services.Node = s.node
 	s.audit = s.newAudit()
 	s.inProcess = gateway.NewInProcess(s.audit.DialOptions()...)
@@ -228,7 +229,7 @@ func newServer(
 		Auth: auth, Leases: leases, MinLeaseTTL: cfg.minLeaseTTL(),
 		SnapshotBytesPerSecond: cfg.Node.SnapshotSendBytesPerSecond,
 		ProgressInterval:       cfg.WatchProgressInterval, ElectionTimeout: cfg.electionTimeout(), Ready: s.hasBegun,
-		CheckData: s.services.CheckData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
+		CheckData: instrumented.checkData, RelayedTLS: s.relayedTLS, LeaderAgrees: s.leaderAgrees,
 		MaxTxnOps: cfg.Limits.TxnOps, MaxRequestBytes: cfg.Limits.RequestBytes,
 		PeerScheme: cfg.peerScheme(), MovingToTLS: node.MovingToTLS,
 		Budget: s.budget, Relay: s.relay, Exempt: added.hasMethod,

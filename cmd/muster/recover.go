@@ -166,6 +166,11 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
 		return
 	}
+	if r.HasLostWrites {
+		fmt.Fprintln(w, "\nKeep this member, whatever the last terms of the others are: it has acknowledged writes that they have lost.")
+		printf(w, "Run: muster recover force-new --data-dir %s %s\n", shellWord(r.Dir), forceNewFlags(r))
+		return
+	}
 	printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
 	fmt.Fprintln(w, "The first number that differs decides: the member with the higher one has more data.")

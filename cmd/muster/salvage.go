@@ -113,6 +113,10 @@ func printSalvage(w io.Writer, r *salvage.Report) {
 	printf(w, "source: %s at log index %d, and the log up to index %d\n", r.From, r.FromIndex, r.Index)
 	list("Damaged:", r.Damage)
 	list("Missing:", r.Missing())
+	if r.BetterCopy != "" {
+		printf(w, "\nThis member lacks acknowledged writes, which %s has. Keep the data directory of %[1]s.\n", r.BetterCopy)
+		return
+	}
 	if r.Complete {
 		fmt.Fprintln(w, "\nNothing is missing: every write that this member had is saved.")
 	}
@@ -153,7 +157,7 @@ func (a *app) restoreStopped(cmd *cobra.Command, from, dir string, opt snapshot.
 		return err
 	})
 	if err != nil && retired != "" {
-		err = exit.WithHint(errors.New("the restore has not finished: "+err.Error()), "Repeat it with "+shellWord(retired)+" as FILE.")
+		err = exit.WithHint(fmt.Errorf("the restore has not finished: %w", err), "Repeat it with "+shellWord(retired)+" as FILE.")
 	}
 	return out, err
 }

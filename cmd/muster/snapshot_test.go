@@ -95,6 +95,35 @@ func TestSnapshotAndRestore(t *testing.T) {
 	})
 }
 
+func TestSnapshotOfAStoppedMember(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		tmp := t.TempDir()
+		dir, file := filepath.Join(tmp, "n1"), filepath.Join(tmp, "saved.db")
+		try := func(want exit.Code, says, line string) {
+			t.Helper()
+			if code, out, errs := runCommand(t, nil, strings.Fields(line)...); code != want || !strings.Contains(out+errs, says) {
+				t.Errorf("muster %s: code %d, want %d and %q\n%s%s", line, code, want, says, out, errs)
+			}
+		}
+		save := "snapshot save " + file + " --data-dir " + dir
+		addr, stop := alone(t, "n1", dir)
+		try(exit.OK, "", "put a 1 --endpoint "+addr)
+		try(exit.Usage, "can't be used together", save+" --endpoint "+addr)
+		try(exit.Usage, "needs --data-dir", "snapshot save "+file+" --skip-lost-entries")
+		try(exit.Usage, "--data-dir is empty", "snapshot save "+file+" --data-dir=")
+		try(exit.Data, "in use", save)
+		stop()
+		try(exit.OK, "Nothing is missing", save)
+		try(exit.Usage, "exists already", save)
+		try(exit.OK, `"complete": true`, save+" --overwrite --skip-lost-entries -o json")
+		try(exit.OK, `"keys": 1`, "snapshot status -o json "+file)
+		if left, err := filepath.Glob(file + "?*"); err != nil || len(left) != 0 {
+			t.Errorf("the commands have left %v, %v", left, err)
+		}
+	})
+}
+
 func damagedFile(t testing.TB, from, to string) {
 	t.Helper()
 	b, err := os.ReadFile(from)

@@ -47,7 +47,7 @@ func (x *handler) Check(peer wire.Hello, inbound bool) *wire.Refusal {
 
 // Messages implements transport.Handler.
 func (x *handler) Messages(peer wire.Hello, b *wire.Batch) error {
-	if r := x.live.view.Load().RolledBack(peer); r != nil {
+	if r := x.live.view.Load().RecheckPeer(peer); r != nil {
 		return r
 	}
 	x.in.put(func(in *inputs) { in.batches = append(in.batches, inbound{peer.Self.NodeID, b}) })

@@ -110,7 +110,7 @@ func (d *Disk) open() (err error) {
 		return err
 	}
 	stateErr := d.loadState()
-	if stateErr != nil && !isDamage(stateErr) {
+	if stateErr != nil && !salvage.IsDamage(stateErr) {
 		return stateErr
 	}
 	if stateErr != nil && d.state.Stage != wire.InCluster {
@@ -125,7 +125,7 @@ func (d *Disk) open() (err error) {
 	case stateErr != nil:
 		err = d.require(needIdentity, datadir.PartState, stateErr)
 	default:
-		if err = d.openLog(); isDamage(err) {
+		if err = d.openLog(); salvage.IsDamage(err) {
 			err = d.require(needIdentity, datadir.PartLog, err)
 		}
 	}
@@ -144,12 +144,9 @@ func (d *Disk) open() (err error) {
 	return d.checkPeersFile()
 }
 
-// isDamage reports whether err says that a file of the data directory is damaged or missing.
-func isDamage(err error) bool { return salvage.IsDamage(err) }
-
 // withAdvice adds what an operator can do, if err is damage that this node can't repair in the directory at path.
 func withAdvice(path string, err error) error {
-	if !isDamage(err) {
+	if !salvage.IsDamage(err) {
 		return err
 	}
 	return fmt.Errorf("%w; this node knows no other copy to repair it from: put the file back, or %s; "+
@@ -164,7 +161,7 @@ func (d *Disk) loadState() error {
 	if err == nil && !found && (snap != nil || d.Snapshots.Unreadable() != nil) {
 		err = d.Dir.Verify(datadir.PartState) // the state is saved before the first snapshot
 	}
-	if isDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
+	if salvage.IsDamage(err) && snap != nil && !snap.Membership.ID.IsZero() {
 		d.state = member.JoinedState(&snap.Membership)
 	}
 	return err
@@ -320,7 +317,7 @@ func (d *Disk) tryOpenMachine() error {
 // others connect.
 func (d *Disk) checkPeersFile() error {
 	cause := d.Dir.Verify(datadir.PartPeers)
-	if !isDamage(cause) {
+	if !salvage.IsDamage(cause) {
 		return cause
 	}
 	if err := d.Journal.Found(datadir.PartPeers, cause); err != nil {

@@ -17,7 +17,7 @@ import (
 // This file repairs one part of the directory from the member's other files.
 
 var (
-	// errRepaired ends an attempt to open the directory after a part was repaired. Another attempt follows.
+	// errRepaired means that a part of the directory was repaired, and that Open must begin again.
 	errRepaired = errors.New("a part of the data directory was repaired")
 	// errNotEnough means that the member's other files can't replace the damaged part.
 	errNotEnough = errors.New("the intact files don't suffice")
@@ -30,7 +30,7 @@ const maxOwnRepairs = 5
 // files don't suffice. alone reports whether they show that there is no other member.
 func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
 	r, err := salvage.Read(d.Dir)
-	if isDamage(err) {
+	if salvage.IsDamage(err) {
 		return false, nil
 	}
 	if err != nil {
@@ -51,8 +51,8 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	case part == datadir.PartLog:
 		err = d.rewriteLog(r, begin)
 	case !r.Alone:
-		// The others have a snapshot. And only they can tell whether a disk without an identity or a state is
-		// an old copy, or that of a removed member.
+		// The other members can send a snapshot. And only they can tell whether a disk without an identity or
+		// a state is an old copy, or belongs to a removed member.
 		err = errNotEnough
 	case part == datadir.PartSnapshot:
 		err = d.rewriteSnapshot(r, begin)
@@ -67,7 +67,7 @@ func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, e
 	case err == nil:
 		d.ownRepairs++
 		return r.Alone, errRepaired
-	case errors.Is(err, errNotEnough), isDamage(err), errors.Is(err, statemachine.ErrDamaged):
+	case errors.Is(err, errNotEnough), salvage.IsDamage(err), errors.Is(err, statemachine.ErrDamaged):
 		return r.Alone, nil
 	}
 	return r.Alone, err
@@ -138,7 +138,7 @@ func (d *Disk) snapshotMachine(r *salvage.Remains, begin func() error) (snapshot
 
 // rewriteLog replaces the log by its intact end, if the snapshot or the state machine has all entries before.
 func (d *Disk) rewriteLog(r *salvage.Remains, begin func() error) error {
-	// A member that has forgotten a vote or an acknowledgement could break a promise to the others.
+	// A member with peers must not forget a vote, or an entry that it has acknowledged.
 	if r.OpenEnd || !r.Alone && (r.LostEnd || r.Log.StaleHard || r.Log.Torn) {
 		return errNotEnough
 	}
@@ -150,7 +150,7 @@ func (d *Disk) rewriteLog(r *salvage.Remains, begin func() error) error {
 	var base snapshot.Meta
 	var err error
 	switch {
-	case d.Opened > r.Last: // the log has lost its end without a trace
+	case d.Opened > r.Last: // the end of the log is lost, although its files don't show that
 		return errNotEnough
 	case len(r.Snapshots) > 0 && continues(r.Snapshots[0].Index) && d.canStartFrom(r.Snapshots[0]):
 		base, err = r.Snapshots[0].Snapshot.Meta, begin()

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/recovery"
@@ -208,6 +209,9 @@ func checkHalted(t *testing.T, c *servertest.Cluster, witnesses []*servertest.Ho
 		if n, err := count(t, h, "lost"); err == nil {
 			t.Errorf("%s reads %d keys", h.Name, n)
 		}
+		if err := beginSnapshot(t, h); (err == nil) != (h == keep) {
+			t.Errorf("a snapshot of %s, while %s is to be kept: %v", h.Name, keep.Name, err)
+		}
 		if _, err := h.Get(t.Context(), "/health"); err == nil {
 			t.Errorf("%s is healthy", h.Name)
 		}
@@ -218,6 +222,17 @@ func checkHalted(t *testing.T, c *servertest.Cluster, witnesses []*servertest.Ho
 	return keep
 }
 
+// beginSnapshot returns the error with which a member refuses to send a snapshot, or nil.
+func beginSnapshot(t *testing.T, h *servertest.Host) error {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stream, err := pb.NewMaintenanceClient(h.Conn()).Snapshot(ctx, &pb.SnapshotRequest{})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return err
+}
+
 // reform follows the advice, and checks that all members get the lost writes.
 func reform(t *testing.T, c *servertest.Cluster, keep *servertest.Host) {
 	t.Helper()
@@ -225,7 +240,15 @@ func reform(t *testing.T, c *servertest.Cluster, keep *servertest.Host) {
 		h.Kill()
 	}
 	for _, h := range c.Hosts() {
-		_, err := recovery.ForceNew(servertest.DataDir, recovery.Options{FS: h.Disk()})
+		remains, err := muster.OpenRemains(h.Context(), servertest.DataDir)
+		check(t, err)
+		check(t, remains.Close())
+		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: h.Disk()})
+		check(t, err)
+		if report.HasLostWrites != (h == keep) || (remains.BetterCopy == keep.Name) == (h == keep) {
+			t.Errorf("%s is to be kept, but %s names %q and reports %+v", keep.Name, h.Name, remains.BetterCopy, report)
+		}
+		_, err = recovery.ForceNew(servertest.DataDir, recovery.Options{FS: h.Disk()})
 		if (err == nil) != (h == keep) {
 			t.Fatalf("force-new on %s, while %s is to be kept: %v", h.Name, keep.Name, err)
 		}

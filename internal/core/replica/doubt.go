@@ -20,10 +20,10 @@ import (
 // can't tell a write that a crash interrupted from one that was acknowledged and then damaged (Alagappan et
 // al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Such a member is in doubt.
 //
-// Its term and its vote are stored twice, so it never votes twice in a term, and never follows a leader
-// that it has deposed. Only entries may be missing, and the term limits them. So its vote is as good as any
-// if the candidate's log has reached the limit of the doubt. Otherwise the vote is marked as doubtful. That
-// includes the member's vote for itself.
+// The member's term and vote are stored twice, so it never votes twice in a term, and never follows a leader
+// that it has deposed. Only entries may be missing, and none of them has a later term than the member. That
+// gives the limit of the doubt: the last entry that the log can have had. The member's vote is sure if the
+// candidate's log has reached that limit. Otherwise it is marked as doubtful, also if it is for the member itself.
 //
 // A candidate passes doubtful votes to raft only if one of these holds in each half of its configuration:
 //
@@ -38,7 +38,7 @@ import (
 // vote is sent as a rejection with a mark, so a candidate of an earlier release doesn't count it.
 
 // Doubt says that the log may lack entries that this member has acknowledged. The zero value means that
-// it lacks none. Package raftlog documents the fields.
+// the log is complete. Package raftlog documents the fields.
 type Doubt struct {
 	Term, Index uint64
 	Damaged     bool
@@ -73,13 +73,13 @@ func markOf(m *raftpb.Message) voteMark {
 // doubts is what this member knows about its own doubt and those of others.
 type doubts struct {
 	own     Doubt
-	covered map[uint64]uint64 // by candidate: the term of its last request, if its log had reached own's limit
+	covered map[uint64]uint64 // by candidate: the term of its last request, if its log had reached the limit
 	nextAsk uint64            // tick at which watchDoubt may ask for an entry again
 	ending  bool              // the log writer was told to end the doubt
 
 	// grants holds the votes or pre-votes that this member has got in its latest campaign, by voter.
 	grants map[uint64]*raftpb.Message
-	// logs holds the latest pre-vote request of each member since there was a leader. It only serves Why.
+	// logs holds the end of each member's log, from its latest pre-vote request. Only Why uses it.
 	logs map[cluster.NodeID]reportedLog
 }
 
@@ -91,18 +91,18 @@ type reportedLog struct {
 }
 
 // SetDoubt sets the doubt about this member's log. It must be called after New if there is a doubt, and
-// again when the log has durably ended the doubt.
+// again with the zero value when the log has stored that the doubt is over.
 func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[uint64]uint64{} }
 
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
 func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
 
-// watchDoubt runs at each tick. It ends the doubt under a leader that was elected before the doubt began. The
-// log ends the doubt by itself when it gets an entry of a later term.
+// watchDoubt runs at each tick, and ends the doubt if the leader stays the same. After an election it is not
+// needed: the log ends the doubt when it gets an entry of a later term.
 //
-// To reach the commit index is not enough: the leader may still count an acknowledgement of a later entry. So
-// this member asks for a new entry. That entry follows all that this member can have acknowledged before its
-// start, so the log is complete once that entry is applied.
+// It is not enough to reach the commit index, because the leader may still count this member's acknowledgement
+// of a later entry. So this member asks the leader to append a new entry. That entry follows every entry that
+// this member can have acknowledged before its start, so the log is complete once the new entry is applied.
 func (r *Replica) watchDoubt() {
 	d := &r.doubts
 	if !r.InDoubt() || d.ending {
@@ -141,7 +141,8 @@ func (r *Replica) markVote(m *raftpb.Message) {
 	}
 }
 
-// unwrapVote returns m, or the grant for which m stands if it is a doubtful vote.
+// unwrapVote turns a doubtful vote, which is sent as a rejection, back into a grant. It returns other messages
+// unchanged.
 func unwrapVote(m *raftpb.Message) *raftpb.Message {
 	if m.GetType() != raftpb.MsgVoteResp || markOf(m) == sureVote {
 		return m
@@ -227,7 +228,7 @@ func (r *Replica) mayCountDoubtful(voters []uint64) bool {
 	return len(voters) == 0 || count[sureVote] > len(voters)-overlap || all && count[damagedVote] < overlap
 }
 
-// doubtReportTimeouts is the number of election timeouts without a leader after which Why blames doubts.
+// doubtReportTimeouts is the number of election timeouts without a leader after which Why reports logs in doubt.
 const doubtReportTimeouts = 3
 
 // whyDoubts returns a reason if a quorum of the voters runs, but too few of them can cast a sure vote.

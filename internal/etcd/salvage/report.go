@@ -17,13 +17,15 @@ type Report struct {
 	Complete bool `json:"complete"`
 	// OtherMembers is set if the cluster had other members, which may have later writes.
 	OtherMembers bool `json:"other_members,omitempty"`
+	// BetterCopy names a member that is known to have acknowledged writes that the file lacks.
+	BetterCopy string `json:"better_copy,omitempty"`
 
 	// The file holds From, whose log index was FromIndex, with the log applied up to Index.
 	From      string `json:"from"`
 	FromIndex uint64 `json:"from_index"`
 	Index     uint64 `json:"index"`
 
-	Damage      []string            `json:"damage,omitempty"`            // all that was found, even if it has cost nothing
+	Damage      []string            `json:"damage,omitempty"`            // includes damage by which no data is lost
 	LostEntries []muster.IndexRange `json:"lost_entries,omitempty"`      // after FromIndex
 	Unapplied   uint64              `json:"unapplied_entries,omitempty"` // number of intact entries after Index
 	OpenEnd     bool                `json:"open_end,omitempty"`          // the log may have had more entries

@@ -67,7 +67,7 @@ func Save(ctx context.Context, dir, path string, opt Options) (_ Report, err err
 	}
 	defer best.store.Close()
 	r := best.report
-	r.Damage, r.OtherMembers = s.describeDamage(sources), !remains.Alone
+	r.Damage, r.OtherMembers, r.BetterCopy = s.describeDamage(sources), !remains.Alone, remains.BetterCopy
 	if r.Complete = r.isComplete(); !r.Complete && r.Revision <= 1 && r.Index <= 1 {
 		return Report{}, ErrNothingLeft
 	}

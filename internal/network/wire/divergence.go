@@ -48,8 +48,8 @@ func compareEnds(a, b LogSummary) int {
 	return cmp.Or(cmp.Compare(a.Last().Term, b.Last().Term), cmp.Compare(a.Last().Last, b.Last().Last))
 }
 
-// Keep returns the log from which the cluster should continue: the most complete one among those
-// with the entries that the others have lost. d must not be empty.
+// Keep returns the log from which the cluster should continue: the most up-to-date log that has the
+// lost entries. d must not be empty.
 func (d Divergence) Keep() MemberLog {
 	best := d.original()
 	committed := best.Log.Committed()
@@ -87,7 +87,7 @@ func (d Divergence) lacking(x MemberLog) Divergence {
 
 // Supersedes reports whether the committed entries of s should be kept rather than those of o.
 //
-// Members that have lost entries must hold an election before they write others. So the log with
+// Members that have lost entries must hold an election before they write new entries. So the log with
 // the earlier term at the first difference is taken for the original. If the terms don't decide,
 // the log with more committed entries is kept.
 func (s LogSummary) Supersedes(o LogSummary) bool {

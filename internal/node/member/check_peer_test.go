@@ -111,7 +111,7 @@ func TestJudge(t *testing.T) {
 		if got := v.IsNews(c.peer, r); c.want != wire.RefusedRemoved && got != c.news {
 			t.Errorf("%s: news %v, want %v", c.name, got, c.news)
 		}
-		if late := v.RolledBack(c.peer); (late != nil) != (c.want == wire.RefusedRolledBack) {
+		if late := v.RecheckPeer(c.peer); (late != nil) != (c.want == wire.RefusedRolledBack) {
 			t.Errorf("%s, let in before: %v", c.name, late)
 		}
 	}

@@ -33,8 +33,8 @@ func (v *View) differsFrom(peer wire.Hello) bool {
 	if !v.InCluster() || peer.ClusterID != v.Status.ClusterID || !v.log.Contradicts(peer.Log) {
 		return false
 	}
-	// A removed member stops the cluster only if it has what the cluster has lost. An old copy of
-	// a former only voter also has other entries, but it has written them by itself.
+	// A removed member stops the cluster only if it has entries that the cluster has lost. Its log also
+	// differs if it runs on a copy from a time when it was the only voter, and has elected itself.
 	_, removed := v.Membership.Tombstone(peer.Self.NodeID)
 	return !removed || peer.Log.Supersedes(v.log)
 }
@@ -130,6 +130,17 @@ func (m *Member) exchangeHellos(id cluster.NodeID, addr string) {
 // isKept reports whether the cluster should be re-formed around this member.
 func (m *Member) isKept() bool {
 	return len(m.state.Diverged) > 0 && m.state.Diverged.Keep().ID == m.cfg.Self.NodeID
+}
+
+// BetterCopy returns the name of the member to keep, if the cluster has halted and that member is not self.
+func (s *State) BetterCopy(self cluster.NodeID) (name string, ok bool) {
+	if len(s.Diverged) == 0 {
+		return "", false
+	}
+	if keep := s.Diverged.Keep(); keep.ID != self {
+		return keep.Name, true
+	}
+	return "", false
 }
 
 func (m *Member) whyDiverged() []event.Reason {

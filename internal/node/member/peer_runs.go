@@ -88,10 +88,10 @@ func (v *View) checkRun(peer wire.Hello) (wire.RefusalCode, string) {
 	return wire.RefusedRolledBack, peer.Self.Name + " runs on " + cause
 }
 
-// RolledBack returns a refusal if an already connected peer has turned out to use an
+// RecheckPeer returns a refusal if an already connected peer has turned out to use an
 // outdated or copied disk, or this member has halted, and nil otherwise. After a refusal,
 // the caller must close the connection.
-func (v *View) RolledBack(peer wire.Hello) *wire.Refusal {
+func (v *View) RecheckPeer(peer wire.Hello) *wire.Refusal {
 	code, why := v.checkRun(peer)
 	if code != wire.RefusedRolledBack && v.halted() {
 		code, why = wire.RefusedDiverged, v.divergedText()

@@ -36,12 +36,15 @@ type Recovered struct {
 	LastTerm uint64 // term of the last entry
 	Commit   uint64 // highest index known to be committed; later entries may be committed too
 	Replayed replica.Replayed
+	Doubt    raftlog.Doubt
 }
 
 // Reformed reports whether the cluster was re-formed with this member as its only
-// voter, and the member has written nothing since.
+// voter, and the member has written nothing since. A log that has lost its end to damage may
+// look the same, but the member doesn't lead with it until the cluster is re-formed again.
 func (r *Recovered) Reformed() bool {
-	return r.State.Reform != nil && r.Last == r.State.Reform.Index && r.LastTerm == r.State.Reform.Term
+	reform := r.State.Reform
+	return reform != nil && r.Last == reform.Index && r.LastTerm == reform.Term && !r.Doubt.Damaged
 }
 
 // Recover reads the data directory of a stopped member. As at startup, it first
@@ -63,6 +66,7 @@ func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs 
 		}
 	}
 	hs := log.HardState()
+	r.Doubt = log.Doubt()
 	r.First, r.Last, r.Term, r.Commit = log.FirstIndex(), log.LastIndex(), hs.GetTerm(), hs.GetCommit()
 	if img == nil {
 		return r, nil
@@ -100,7 +104,8 @@ func (r *Recovered) DecideReform(self cluster.NodeID, docs StateStore) error {
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
 	next.Diverged = nil
-	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: r.Term + 1, Generation: next.Generation, Unknown: r.Last - r.Commit}
+	term := max(r.Term, r.Doubt.Term) + 1 // an entry of this term ends the doubt
+	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	if err := docs.SaveState(next); err != nil {
 		return err
 	}

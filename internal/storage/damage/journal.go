@@ -56,7 +56,7 @@ type Repair struct {
 	NewSegment uint32 `json:"new_segment,omitempty"`
 }
 
-// Stop describes the log of a member that has stopped in order.
+// Stop describes the log of a member that has shut down cleanly.
 type Stop struct {
 	Self      cluster.NodeID `json:"self"`
 	Segment   uint32         `json:"segment"` // the newest one
@@ -77,7 +77,7 @@ type Record struct {
 	// Segment is the number of a log segment that has existed. If the newest segment is lost,
 	// the remaining ones form a valid log, and only this number shows the loss.
 	Segment uint32 `json:"segment,omitempty"`
-	// Stop is set from an orderly stop until the log is opened again; see [Record.StopAfter].
+	// Stop is set from a clean shutdown until the log is opened again; see [Record.StopAfter].
 	Stop *Stop `json:"stop,omitempty"`
 	// Membership is a copy of the membership at some applied index. Otherwise only the snapshot has one.
 	Membership *snapshot.Meta `json:"membership,omitempty"`

@@ -5,8 +5,8 @@ import "math"
 // Doubt says that the log may lack entries at its end that were synced, and so may have been
 // acknowledged. The zero value means that the log is complete.
 type Doubt struct {
-	// Term and Index limit the loss: the log was at most as up to date as one that ends in this
-	// entry (Raft thesis, section 3.6.1). Index is math.MaxUint64 if only the term is known.
+	// Term and Index are the limit of the doubt: before the loss, the log was at most as up to date as a
+	// log that ends in this entry (Raft thesis, section 3.6.1). Index is math.MaxUint64 if only the term is known.
 	Term, Index uint64
 	// Damaged is set if a crash during a write can't explain the loss.
 	Damaged bool
@@ -79,7 +79,7 @@ func (l *Log) recoverDoubt(s *scanner) error {
 		return nil
 	}
 	l.x.hard = sum.restoreVote(l.x.hard)
-	// No entry was acknowledged in a term that the summary lacks.
+	// The summary stores each term before an entry is acknowledged in it, so no lost entry has a later term.
 	d := Doubt{Term: max(l.x.hard.GetTerm(), l.x.end().Term), Index: math.MaxUint64, Damaged: missing || t.damaged}
 	if t.known && sum.seq <= s.seq {
 		if t.last == (Mark{}) {

@@ -33,7 +33,8 @@ type slot struct {
 	location
 	index     uint64
 	condition Condition
-	doubtful  bool // an entry in a later gap may have replaced it
+
+	maybeReplaced bool // by an entry in a later gap
 }
 
 // Condition says how much is left of an entry.
@@ -73,10 +74,10 @@ func (r *Remains) search(i uint64) (int, bool) {
 	return slices.BinarySearchFunc(r.slots, i, func(s slot, i uint64) int { return cmp.Compare(s.index, i) })
 }
 
-// DropDoubtful counts uncommitted entries as lost if a later leader may have replaced them in a gap. It is
+// DropMaybeReplaced counts uncommitted entries as lost if a later leader may have replaced them in a gap. It is
 // needed unless the log is that of an only member, whose entries are never replaced.
-func (r *Remains) DropDoubtful() {
-	r.slots = slices.DeleteFunc(r.slots, func(s slot) bool { return s.doubtful })
+func (r *Remains) DropMaybeReplaced() {
+	r.slots = slices.DeleteFunc(r.slots, func(s slot) bool { return s.maybeReplaced })
 }
 
 // Reach returns the highest index up to which all entries after the given index are in the condition c, or in a

@@ -219,7 +219,8 @@ func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 
 // conditionOf returns the condition of the encoded entry after r.Last, whose checksum doesn't match.
 func (r *Remains) conditionOf(b []byte) Condition {
-	if raftpb.EntryType(b[1]) != raftpb.EntryNormal || le.Uint64(b[8:]) != r.Term(r.Last) {
+	// An entry without data normally begins a term, so its term may be what was damaged.
+	if raftpb.EntryType(b[1]) != raftpb.EntryNormal || le.Uint64(b[8:]) != r.Term(r.Last) || len(b) == entryHead {
 		return Lost
 	}
 	b = bytes.Clone(b)
@@ -246,7 +247,7 @@ func (r *Remains) truncate(last, term uint64) {
 	// A gap can have replaced the entries before it only if the leader has changed.
 	if n := len(r.slots); r.OpenEnd && n > 0 && r.slots[n-1].term != term {
 		for i := n - 1; i >= 0 && r.slots[i].index > r.Hard.GetCommit(); i-- {
-			r.slots[i].doubtful = true
+			r.slots[i].maybeReplaced = true
 		}
 	}
 	r.Last, r.OpenEnd = last, false

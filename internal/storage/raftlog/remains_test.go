@@ -20,7 +20,7 @@ func checkRemains(t *testing.T, what string, fs *crashfs.FS, whole model, after 
 	if newest, _ := NewestSegment(fs, dir); r.OpenEnd || r.Torn || newest == 0 {
 		return false
 	}
-	r.DropDoubtful()
+	r.DropMaybeReplaced()
 	if r.Last != whole.last() || !r.StaleHard && (r.Hard.GetTerm() != whole.hard.GetTerm() || r.Hard.GetVote() != whole.hard.GetVote()) {
 		t.Fatalf("%s: the log ends at %d with %v", what, r.Last, r.Hard)
 	}
@@ -98,5 +98,25 @@ func TestDamagedConfChangeIsLost(t *testing.T) {
 			t.Errorf("byte %d of the entry: all is known up to index %d", at-start, got)
 		}
 		r.Close()
+	}
+}
+
+// One flipped bit turns term 3 into term 2. A snapshot with that term would contradict the logs of other members.
+func TestDamagedTermIsUnknown(t *testing.T) {
+	fs := crashfs.New()
+	l := open(t, Options{FS: fs})
+	must(t, l.Append([]Batch{{Entries: run(1, 2, 1, 20), HardState: hard(3, 1, 1), Sync: true}}))
+	termAt, path := int(l.w.off)+recordHead+8, l.w.seg.path
+	must(t, l.Append([]Batch{{Entries: run(2, 3, 1, 0), Sync: true}}))
+	must(t, l.Close())
+	b, err := fs.ReadFile(path)
+	must(t, err)
+	b[termAt] ^= 1
+	must(t, fs.WriteFile(path, b))
+	r, err := ReadRemains(fs, dir)
+	must(t, err)
+	defer r.Close()
+	if term := r.Term(2); term != 0 {
+		t.Errorf("the entry of term 3 has the term %d", term)
 	}
 }

@@ -57,7 +57,7 @@ func (s *scanner) examineTail() (tail, error) {
 	if checksum(payload.b) != h.sum && !payload.correct(h.sum) {
 		return tail{damaged: damaged}, nil
 	}
-	// The correction is wrong with a small probability, so the content only serves to limit the loss.
+	// The correction is wrong with a small probability, so it only sets the limit of the doubt.
 	last, ok := lastEntry(payload.b)
 	return tail{damaged: true, known: ok && end <= start+int64(h.length), last: last}, nil
 }

@@ -18,7 +18,7 @@ import (
 // A damaged directory is not repaired here, because that may need the state machine. ForceNew only stores its
 // decision. The member's next start repairs the damage as an only member does, and then writes the entry.
 
-// openDamaged opens a directory that cause has kept from opening. It returns cause with advice, unless the
+// openDamaged opens a directory for which openIntact has returned cause. It returns cause with advice, unless the
 // intact files say who the member is, where its log ends, and who the other members are.
 func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 	dir, err := datadir.OpenDamaged(path, opt.FS)
@@ -52,6 +52,7 @@ func (p *stopped) readRemains() error {
 		State: r.State, Image: member.GenesisIndex,
 		Term: hard.GetTerm(), Commit: hard.GetCommit(), Last: r.Last, LastTerm: r.LastTerm(),
 		Replayed: replica.Replayed{Membership: r.Membership, Joint: r.Joint},
+		Doubt:    r.Log.Doubt(),
 	}
 	h := &p.held
 	if len(r.Snapshots) > 0 {
@@ -64,7 +65,7 @@ func (p *stopped) readRemains() error {
 	}
 	if reform := r.State.Reform; r.Reforming() {
 		h.Replayed.Membership.Reform(reform.Only, reform.Generation, reform.Index)
-		h.Replayed.Joint = false
+		h.Replayed.Joint, h.Doubt = false, raftlog.Doubt{}
 		h.Last, h.Commit, h.Term, h.LastTerm = reform.Index, reform.Index, reform.Term, reform.Term
 	}
 	return nil

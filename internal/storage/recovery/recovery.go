@@ -52,6 +52,7 @@ type Report struct {
 	Joint           bool
 	Outdated, Unfit string
 	Damage          string
+	HasLostWrites   bool
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -163,7 +164,8 @@ func (p *stopped) read() error {
 }
 
 // checkLogComplete returns an error if the end of the log is known to be lost. The remaining
-// segments would look like a complete log. It returns the last index of the log if that is recorded, and else 0.
+// segments would look like a complete log. It returns the last index of the log if
+// the record of a clean stop has it, and otherwise 0.
 func (p *stopped) checkLogComplete() (last uint64, err error) {
 	journal, err := damage.Open(p.dir)
 	if err != nil {
@@ -211,21 +213,13 @@ func (p *stopped) report() Report {
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
-	if keep, ok := p.betterCopy(); ok && h.State.Outdated == "" {
+	if keep, ok := h.State.BetterCopy(r.ID); ok && h.State.Outdated == "" {
 		r.Outdated = fmt.Sprintf("the cluster has lost acknowledged writes, which %s has: keep the data directory of %[1]s", keep)
+	} else if h.State.Outdated == "" {
+		r.HasLostWrites = len(h.State.Diverged) > 0
 	}
 	r.Unfit = p.unfit(&r)
 	return r
-}
-
-// betterCopy returns the name of the member to keep, if the cluster has stopped because its
-// members' logs differ, and that is another member.
-func (p *stopped) betterCopy() (name string, ok bool) {
-	if len(p.held.State.Diverged) == 0 {
-		return "", false
-	}
-	keep := p.held.State.Diverged.Keep()
-	return keep.Name, keep.ID != p.self.NodeID
 }
 
 // These are the messages with which ForceNew refuses a member that an earlier ForceNew has
@@ -248,7 +242,7 @@ func (r *Report) LacksWrites() bool { return r.Unfit == diverged }
 // unfit returns why the cluster can't be re-formed around the member, or "".
 func (p *stopped) unfit(r *Report) string {
 	h := &p.held
-	_, lacksWrites := p.betterCopy()
+	_, lacksWrites := h.State.BetterCopy(r.ID)
 	switch {
 	case h.State.Stage == wire.Removed:
 		return fmt.Sprintf("it was removed from the cluster at index %d: take another member's", h.State.Tombstone)

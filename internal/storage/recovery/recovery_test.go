@@ -374,6 +374,39 @@ func TestForceNewOutdatedRightAfterForceNew(t *testing.T) {
 	}
 }
 
+// A member whose log is damaged at its end doesn't lead. If that damage has taken all that it wrote after a
+// ForceNew, another ForceNew must not take itself for a repetition of the first.
+func TestForceNewEndsADoubtAfterAnEarlierForceNew(t *testing.T) {
+	fs, _ := lay(t, []entry{{term: 1}}, 2)
+	first, err := ForceNew(path, Options{FS: fs})
+	check(t, err)
+	log, err := raftlog.Open(path+"/log", raftlog.Options{FS: fs})
+	check(t, err)
+	term, data := first.Term+1, []byte("the first entry of the new leader")
+	check(t, log.Append([]raftlog.Batch{{
+		Entries:   []*raftpb.Entry{{Index: new(first.LastIndex + 1), Term: &term, Data: data}},
+		HardState: &raftpb.HardState{Term: &term, Commit: &first.LastIndex},
+		Sync:      true,
+	}}))
+	fs = fs.Kill()
+	newest, err := raftlog.NewestSegment(fs, path+"/log")
+	check(t, err)
+	file := fmt.Sprintf("%s/log/%08x.log", path, newest)
+	b, err := fs.ReadFile(file)
+	check(t, err)
+	b[bytes.Index(b, data)]++
+	check(t, fs.WriteFile(file, b))
+
+	out, err := ForceNew(path, Options{FS: fs})
+	check(t, err)
+	log, err = raftlog.Open(path+"/log", raftlog.Options{FS: fs})
+	check(t, err)
+	defer log.Close()
+	if out.Before || log.Doubt() != (raftlog.Doubt{}) {
+		t.Fatalf("the log has the doubt %+v after %+v", log.Doubt(), out)
+	}
+}
+
 func changeState(t *testing.T, fs *crashfs.FS, change func(*member.State)) {
 	t.Helper()
 	d, err := datadir.Open(path, datadir.Options{FS: fs, Offline: true})

@@ -1,4 +1,4 @@
-// Package salvage reads a data directory that may be damaged, and says what its parts still prove together.
+// Package salvage reads a data directory that may be damaged, and combines what its intact files say.
 //
 // Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
 // is in the snapshot's manifest and its copy, and in the record of the last stop. The identity and the state
@@ -52,7 +52,7 @@ type Remains struct {
 
 	dir    *datadir.Dir
 	record damage.Record
-	stop   *damage.Stop     // nil unless the node has stopped in order, and has not run since
+	stop   *damage.Stop     // nil unless the node has shut down cleanly, and has not run since
 	met    []cluster.NodeID // the other members that have connected
 }
 
@@ -141,7 +141,7 @@ func (r *Remains) findMembers() error {
 		}
 	}
 	if !r.Alone {
-		r.Log.DropDoubtful()
+		r.Log.DropMaybeReplaced()
 		if err := r.replayAll(); err != nil {
 			return err
 		}
@@ -162,8 +162,8 @@ func (r *Remains) Reforming() bool { return r.State.Reform != nil && r.State.Ref
 // IsMember reports whether the directory is known to be that of a member.
 func (r *Remains) IsMember() bool { return r.State.Stage == wire.InCluster }
 
-// HardState returns the newest hard state that can be read. If the log's own may be lost, its term is at least
-// that of each entry, but it may lack a vote.
+// HardState returns the newest hard state that can be read. Its term is at least that of each entry. It may lack
+// a vote if the log has lost a later hard state.
 func (r *Remains) HardState() *raftpb.HardState {
 	hard := r.Log.Hard
 	term, vote, commit := hard.GetTerm(), hard.GetVote(), hard.GetCommit()
@@ -207,8 +207,8 @@ func (r *Remains) Self() (self cluster.Member, ok bool) {
 	return self, candidates == 1
 }
 
-// Starts returns a number of starts that is at least the highest one in the request IDs of the member's own
-// commands. If a later run reused such an ID, its caller would get the result of the old command.
+// Starts returns an upper bound for the number of times that the member has started. Request IDs contain that
+// number. If a later run reused an ID, the caller would get the result of the old command.
 func (r *Remains) Starts(self cluster.NodeID) (uint64, error) {
 	starts := uint64(max(r.Log.Segment, r.record.Segment)) // each start begins a segment
 	for i := r.Log.NextIntact(0); i != 0; {

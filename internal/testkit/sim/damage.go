@@ -144,7 +144,8 @@ func recordOffsets(segment []byte) (offsets []int) {
 
 // resolveDoubts acts as an operator if a member is in doubt about its log, and an election would need a voter
 // that is gone or has another configuration. A real operator re-forms the cluster, and accepts a possible loss.
-// The simulator knows which logs were only torn by a crash, and ends the doubt about those.
+// The simulator knows whether a log was damaged or only torn by a crash, so it ends the doubt only of a member
+// that has lost no acknowledged entry.
 func (w *World) resolveDoubts() {
 	if w.leader() != nil {
 		return

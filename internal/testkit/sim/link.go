@@ -259,7 +259,7 @@ func (w *World) traceBatch(from, to string, b *wire.Batch) {
 func (l *link) arrive(far *process, k packet, d instant) {
 	from, to, hello := l.from.self, l.to, l.hello
 	far.input("message", d, func() {
-		if far.view.RolledBack(hello) != nil {
+		if far.view.RecheckPeer(hello) != nil {
 			if l.far == far {
 				l.disconnect(wire.PeerHungUp)
 			}
