@@ -24,9 +24,13 @@ type terms struct {
 	leader wire.LogSummary // the last summary that a leader has sent
 
 	matched map[cluster.NodeID]bool // leader: the peers that have accepted an append in this term
+	acked   ack                     // from the last heartbeat whose commit index was ignored
 	suspect suspicion
 	halted  bool
 }
+
+// ack says that this member has acknowledged the entries up to index to the leader of term.
+type ack struct{ term, index uint64 }
 
 // suspicion measures for how long the leader of a term has seemed to lack committed entries.
 type suspicion struct {
@@ -206,6 +210,31 @@ func (r *Replica) admitAck(m *raftpb.Message) bool {
 	// The term of that entry is unknown. An earlier one than this leader's makes it the original.
 	span := wire.TermSpan{First: index, Last: index, Term: m.GetTerm() - 1}
 	r.distrust(m, wire.LogSummary{Commit: index, Spans: []wire.TermSpan{span}}, r.leads())
+	return false
+}
+
+// lacksAcknowledged reports whether m shows that this member has lost entries that it has acknowledged to
+// the leader, and then sets Effects.LostEntries. It may lower the commit index of a heartbeat.
+//
+// A heartbeat's commit index is at most what this member has acknowledged in that term, so raft accepts it
+// without comparing terms, and panics if it is beyond the log. But after damage or a rollback, the log may
+// again have entries that the leader has overwritten. Only a log that ends in the leader's term is sure to
+// have none. Any other log gets its commit index from the appends, for which raft compares terms.
+func (r *Replica) lacksAcknowledged(m *raftpb.Message) bool {
+	t, leader := &r.terms, cluster.NodeID(m.GetFrom())
+	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= r.basic.GetTerm()
+	switch {
+	case heartbeat && m.GetCommit() > r.last:
+		r.out.LostEntries = &LostEntries{Leader: leader, Acked: m.GetCommit(), Last: r.last}
+		return true
+	case heartbeat && m.GetCommit() > r.basic.GetCommit() && m.GetTerm() != t.own.Last().Term:
+		t.acked, m.Commit = ack{m.GetTerm(), m.GetCommit()}, new(r.basic.GetCommit())
+	case m.GetType() == raftpb.MsgApp && m.GetTerm() == t.acked.term && m.GetTerm() >= r.basic.GetTerm() && m.GetIndex() <= t.acked.index:
+		if own := t.own.Through(m.GetIndex()).Last(); own.Last == m.GetIndex() && own.Term != m.GetLogTerm() {
+			r.out.LostEntries = &LostEntries{Leader: leader, Acked: t.acked.index, Last: m.GetIndex() - 1}
+			return true
+		}
+	}
 	return false
 }
 

@@ -173,6 +173,31 @@ func TestRejectedCommandIsForwardedAgainAfterAPause(t *testing.T) {
 	}
 }
 
+// After damage or a rollback, a log may again have entries that the leader has overwritten. The leader still
+// counts the member's acknowledgement, so its heartbeats say that these indexes are committed.
+func TestHeartbeatCommitsNoOverwrittenEntries(t *testing.T) {
+	w := newWorld(t, 1, 3, 3)
+	follower := w.elect(1)
+	w.ticks(2)
+	w.isolate(1)
+	proposeMany(w, follower, 5)
+	old, commit := *follower.log, follower.rep.basic.GetCommit()
+	old.entries = slices.Clone(old.entries)
+	leader := w.elect(2)
+	w.heal()
+	w.ticks(3)
+	follower.crash()
+	*follower.log = old
+	w.truth = newTruth()
+	follower.start()
+	if w.ticks(3); follower.up() && follower.rep.basic.GetCommit() > commit {
+		t.Fatalf("the member has committed overwritten entries:\n%s", w)
+	}
+	if proposeMany(w, leader, 1); follower.seen.forgot == nil || leader.rep.terms.halted {
+		t.Fatalf("the member must stop alone:\n%s", w)
+	}
+}
+
 // World.settle fails if the two exchange messages for ever.
 func TestFollowerThatLostEntriesIsProbedWithPauses(t *testing.T) {
 	w := newWorld(t, 1, 3, 3)

@@ -36,7 +36,7 @@ type Effects struct {
 type LostEntries struct {
 	Leader cluster.NodeID // the leader that got the acknowledgement
 	Acked  uint64         // highest acknowledged index
-	Last   uint64         // last index of the log
+	Last   uint64         // last index of the log, without entries that are known to differ from the leader's
 }
 
 // Outgoing is a batch of messages for one peer.

@@ -171,7 +171,7 @@ func (r *Replica) Tick() {
 func (r *Replica) Step(m *raftpb.Message) {
 	m = unwrapVote(m)
 	switch {
-	case !r.admitLog(m), r.rejectsMatched(m):
+	case !r.admitLog(m), r.lacksAcknowledged(m), r.rejectsMatched(m):
 		return
 	case m.GetType() == raftpb.MsgProp:
 		return // commands are forwarded with HandleForward
@@ -181,11 +181,6 @@ func (r *Replica) Step(m *raftpb.Message) {
 		// Raft would use the configuration in the snapshot at once, and then apply the
 		// older changes to it that are still at the applier.
 		r.heldSnapshot = m
-		return
-	case m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= r.basic.GetTerm() && m.GetCommit() > r.last:
-		// A leader sends no higher commit index than this member has acknowledged in its
-		// term. Raft would panic and end the whole process.
-		r.out.LostEntries = &LostEntries{Leader: cluster.NodeID(m.GetFrom()), Acked: m.GetCommit(), Last: r.last}
 		return
 	case r.refusesLeadership(m), !r.admitInFailover(m):
 		return
