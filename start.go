@@ -122,7 +122,10 @@ func (s *starting) start() (*Node, error) {
 		return nil, err
 	}
 	s.closers = append(s.closers, s.disk)
-	if s.disk.TornLog {
+	if s.disk.TornLog && s.disk.Log.Doubt().Damaged {
+		cfg.Logger.Warn("the end of the log is damaged, and may have held acknowledged writes; if no leader is elected, run `muster why`",
+			"last_index", s.disk.Log.LastIndex())
+	} else if s.disk.TornLog {
 		cfg.Logger.Warn("the log ended in an incomplete record, which was dropped; that is normal after a crash during a write",
 			"last_index", s.disk.Log.LastIndex())
 	}

@@ -141,7 +141,7 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		line("outdated", "%s", r.Outdated)
 	}
 	if r.Damage != "" {
-		line("damaged", "%s; the member repairs that when it starts after force-new", r.Damage)
+		line("damaged", "%s; the member tries to repair that when it starts after force-new", r.Damage)
 	}
 	line("last entry", "term %d, index %d", r.LastTerm, r.LastIndex)
 	line("term", "%d", r.Term)
@@ -185,7 +185,20 @@ func printReformation(w io.Writer, r *muster.Reformation) {
 		fmt.Fprintln(w, "The cluster was re-formed earlier; nothing was changed.")
 	}
 	printf(w, "Cluster %s (%s) is re-formed from %s: generation %d.\n", r.Cluster, r.ClusterID, r.Name, r.Generation)
-	printf(w, "Kept: the log up to index %d. It was unknown whether the last %d entries were committed.\n", r.Kept, r.Unknown)
+	printf(w, "Kept: the log up to index %d", r.Kept)
+	if r.Unknown > 0 {
+		printf(w, "; it was known to be committed up to index %d", r.Kept-r.Unknown)
+	}
+	fmt.Fprintln(w, ".")
+	if r.Damage != "" {
+		printf(w, "Damaged: %s.\n", r.Damage)
+		printf(w, "If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",
+			r.Name, shellWord(r.Dir))
+	}
+	if len(r.Lost) == 0 {
+		printf(w, "\nNext: start %s with the same flags as before.\n", r.Name)
+		return
+	}
 	printf(w, "Lost: writes that only other members had. These members are given up for good:\n\n")
 	var rows [][]string
 	for _, t := range r.Lost {
@@ -194,13 +207,14 @@ func printReformation(w io.Writer, r *muster.Reformation) {
 	table(w, []string{"ID", "NAME"}, rows)
 	printf(w, `
 Next:
-  1. Start %s with the same flags as before. It serves clients at once.
+  1. Start %s with the same flags as before, and check that it serves clients.
   2. Move the data directories of the other members away, if you may need them.
   3. Start the other members with empty data directories, and with --join-only and
      --seeds with the peer address of %[1]s. They join, and vote when they are up to date.
      With --etcd-flags, list %[1]s in --initial-cluster instead of --seeds.
   4. With --etcd-flags, or if the cluster needs approval for new nodes, run
      "muster approve PEER-ADDRESS" for each of the other members.
+  5. Restart clients that watch or cache keys. The revisions of lost writes are used again.
 `, r.Name)
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,6 +154,10 @@ func (a *app) restoreStopped(cmd *cobra.Command, from, dir string, opt snapshot.
 		})
 		if err == nil {
 			printSalvage(a.err, &r)
+		}
+		if err == nil && r.Unapplied > 0 {
+			printf(a.err, "\nIntact log entries after a lost one: %d. To apply them all the same, restore the file of "+
+				"`muster snapshot save FILE --data-dir %s --skip-lost-entries`.\n", r.Unapplied, shellWord(cmp.Or(retired, from)))
 		}
 		return err
 	})

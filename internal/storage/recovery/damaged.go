@@ -61,7 +61,8 @@ func (p *stopped) readRemains() error {
 	h.First = cmp.Or(r.Log.NextIntact(0), h.Image+1)
 	p.damage, p.stateErr = firstLine(p.cause), r.StateErr
 	if lost := r.Log.Reach(h.Image, raftlog.Intact) + 1; lost <= r.Last {
-		p.damage += fmt.Sprintf("; entry %d is in neither the log nor the snapshot, so the state machine must have it", lost)
+		p.damage += fmt.Sprintf("; entry %d is in neither the log nor the snapshot, "+
+			"so the member starts only if its state machine has it", lost)
 	}
 	if reform := r.State.Reform; r.Reforming() {
 		h.Replayed.Membership.Reform(reform.Only, reform.Generation, reform.Index)
