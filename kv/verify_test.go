@@ -5,13 +5,16 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -132,4 +135,33 @@ func TestEveryReaderReportsDamage(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Pebble reads the statistics of each table after Open, and repeats that until it succeeds. If it did so without a
+// pause, virtual time would stop.
+func TestDamagedTableKeepsNoCPUBusy(t *testing.T) {
+	bubble.Run(t, func(t *testing.T) {
+		dir := t.TempDir()
+		filled := openFilledStore(t, vfs.Default, dir, strings.Repeat("value", 100), 10)
+		must(t, filled.Close())
+		table, b := largestTable(t, dir)
+		stopped := 0
+		for at := len(b) - 1; at >= 0; at -= 50 {
+			copied := t.TempDir()
+			must(t, os.CopyFS(copied, os.DirFS(dir)))
+			damaged := slices.Clone(b)
+			damaged[at] ^= 1
+			must(t, os.WriteFile(copied+strings.TrimPrefix(table, dir), damaged, 0o600))
+			s := New(smallOptions(vfs.Default))
+			_, err := s.Open(copied)
+			time.Sleep(time.Second)
+			if err != nil || s.engine.Failure() != nil {
+				stopped++
+			}
+			s.Close()
+		}
+		if stopped == 0 {
+			t.Error("no damage was noticed")
+		}
+	})
 }

@@ -43,22 +43,24 @@ func isFullChunk(b []byte) bool {
 	return end <= len(b) && checksum(b[typeOffset:end]) == binary.LittleEndian.Uint32(b)
 }
 
-// openChecked opens a file for reading. If the file is a table, its reads report damage to onDamage, which may
-// be nil.
-func openChecked(disk vfs.FS, name string, onDamage func(error), opts ...vfs.OpenOption) (vfs.File, error) {
+// openChecked opens a file for reading. If the file is a table, damage in it stops the engine e, which may be nil.
+func openChecked(disk vfs.FS, name string, e *Engine, opts ...vfs.OpenOption) (vfs.File, error) {
+	if e != nil && isTable(name) {
+		e.pauseRetry()
+	}
 	f, err := disk.Open(name, opts...)
 	if err != nil || !isTable(name) {
 		return f, err
 	}
-	return tableFile{File: f, name: name, onDamage: onDamage}, nil
+	return tableFile{File: f, name: name, engine: e}, nil
 }
 
 // tableFile is a table that is open for reading. It verifies the checksums of blocks. It also reports a
 // truncated file and an unreadable block as damage, which Pebble doesn't.
 type tableFile struct {
 	vfs.File
-	name     string
-	onDamage func(error) // may be nil
+	name   string
+	engine *Engine // may be nil
 }
 
 // maxUnchecked is the size of the largest read that tableFile leaves to Pebble's check. Each of Pebble's reads
@@ -67,6 +69,9 @@ const maxUnchecked = 256
 
 // ReadAt implements vfs.File.
 func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
+	if f.engine != nil {
+		f.engine.pauseRetry()
+	}
 	n, err := f.File.ReadAt(b, off)
 	var cause error
 	switch {
@@ -79,8 +84,8 @@ func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
 		return n, err
 	}
 	err = damageIn(f.name, cause)
-	if f.onDamage != nil {
-		f.onDamage(err)
+	if f.engine != nil {
+		f.engine.Fail(err)
 	}
 	return n, err
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -55,7 +56,18 @@ func (e *Engine) dataCorruption(info pebble.DataCorruptionInfo) {
 	e.Fail(damageIn(info.Path, info.Details))
 }
 
+// pauseRetry delays the first access to a table after background work has met damage. Pebble repeats that work
+// without a pause until it is closed. backgroundError can't wait itself, because Pebble may hold its mutex.
+func (e *Engine) pauseRetry() {
+	if e.retriesDamage.Load() && e.retriesDamage.Swap(false) {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-e.closing:
+		}
+	}
+}
+
 // Open implements vfs.FS.
 func (fs engineFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	return openChecked(fs.FS, name, fs.e.Fail, opts...)
+	return openChecked(fs.FS, name, fs.e, opts...)
 }

@@ -92,12 +92,14 @@ func (e *Engine) backgroundError(err error) {
 	switch {
 	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case IsDamage(err):
+		e.retriesDamage.Store(true)
 		e.Fail(readError(e.Dir, err))
 	case full, diskio.IsTemporary(err):
 		e.failedWhenFull.Store(full)
 		e.retryAt.Store(time.Now().Add(e.RetryDelay).UnixNano())
 		e.Logger.Warn("kv: background work failed; trying again", "err", err)
 	default:
+		e.retriesDamage.Store(true) // Pebble marks only some of the errors that damage causes
 		e.Fail(fmt.Errorf("background write failed: %w", err))
 	}
 }
