@@ -214,7 +214,7 @@ func (c *client) compactOften() {
 	c.every(15*time.Second, func(ctx context.Context, m *member) error { return c.compact(ctx, m, c.dice.Int64N(30)) })
 }
 
-// compact compacts the history that the record has, but for the given number of revisions. It does nothing
+// compact compacts the recorded history, except for the given number of newest revisions. It does nothing
 // while writes may be lost, because the history is needed to tell which ones.
 func (c *caller) compact(ctx context.Context, m *member, keep int64) error {
 	last, _ := c.run.record.revisions()

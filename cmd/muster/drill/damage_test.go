@@ -17,7 +17,10 @@ import (
 
 // This file has the faults that destroy data on a disk.
 
-const logDirectory = servertest.DataDir + "/log"
+// segmentsOn returns the files of the Raft log, oldest first.
+func segmentsOn(disk *crashfs.FS) []string {
+	return slices.DeleteFunc(servertest.Files(disk, servertest.DataDir+"/log"), func(name string) bool { return path.Ext(name) != ".log" })
+}
 
 // used returns the length of a file without the zeros at its end, which a log segment has ahead of its records.
 func used(content []byte) int { return len(bytes.TrimRight(content, "\x00")) }
@@ -39,7 +42,7 @@ func damageFile(e *episode, d dice) bool {
 	content, _ := disk.ReadFile(name)
 	kind, at := pick(d, "delete", "truncate", "zero a block of", "flip a bit in", "flip a bit in"), d.IntN(max(used(content), 1))
 	e.destroyed.Store(true)
-	if segments := servertest.Files(disk, logDirectory); len(segments) > 0 && name == segments[len(segments)-1] {
+	if segments := segmentsOn(disk); len(segments) > 0 && name == segments[len(segments)-1] {
 		// A log that has lost its end looks like one that was never longer. An only voter can't even tell
 		// a flipped bit in its last record from a write that a loss of power has interrupted.
 		if kind != "flip a bit in" || e.voters < 3 {
@@ -102,7 +105,7 @@ func damageTableInUse(e *episode, d dice) bool {
 	return true
 }
 
-// damageOldEntry stops all members gracefully, and flips a bit in the older half of the log of up to a
+// damageOldEntry stops all members cleanly, and flips a bit in the older half of the log of up to a
 // quorum. Their stores have these entries, so the cluster must return without an operator.
 func damageOldEntry(e *episode, d dice) bool {
 	if !e.fillLarge(largePrefix, 1) {
@@ -111,7 +114,7 @@ func damageOldEntry(e *episode, d dice) bool {
 	e.sleep(time.Second)
 	defer e.stopAll()()
 	for _, m := range e.all()[:1+d.IntN(len(e.all())/2+1)] {
-		name := servertest.Files(m.Disk(), logDirectory)[0]
+		name := segmentsOn(m.Disk())[0]
 		content, _ := m.Disk().ReadFile(name)
 		at := d.IntN(max(1, used(content)/2))
 		content[at] ^= 1 << d.IntN(8)
@@ -135,7 +138,7 @@ func damageTailAfterPowerLoss(e *episode, d dice) bool {
 	releases := e.powerOffAfterWrite(d)
 	repair()
 	e.destroyed.Store(true)
-	if segments := servertest.Files(m.Disk(), logDirectory); len(segments) > 0 {
+	if segments := segmentsOn(m.Disk()); len(segments) > 0 {
 		name := segments[len(segments)-1]
 		content, _ := m.Disk().ReadFile(name)
 		if at := used(content) - 1 - d.IntN(200); at >= 0 {

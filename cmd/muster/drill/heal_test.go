@@ -100,7 +100,8 @@ func (r *run) awaitRecord(ctx context.Context) error {
 	return nil
 }
 
-// followWhy follows the first advice that is due. It returns the new value of since.
+// followWhy follows the first advice that is due. since has the time at which each member first reported each
+// reason; followWhy returns the updated map.
 func (e *episode) followWhy(since map[string]time.Time) map[string]time.Time {
 	now := map[string]time.Time{}
 	for _, a := range advice {

@@ -19,7 +19,7 @@ type lease struct {
 	id       int64
 	key      string
 	ttl      time.Duration
-	promised atomic.Int64 // it must live until this time, in nanoseconds since 1970
+	promised atomic.Int64 // the lease must live until this time, in nanoseconds since 1970
 	renewals atomic.Int64 // that were acknowledged
 	ended    atomic.Bool  // a member has said that it has expired
 }

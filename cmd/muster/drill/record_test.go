@@ -31,7 +31,7 @@ type record struct {
 	writes  map[string]*write // by label
 	states  []*history.Etcd   // by revision; states[0] is unused
 	newest  int64             // the highest revision in any response or event
-	pending []response        // their revisions are not in states yet
+	pending []response        // responses whose revisions are not in states yet
 	deleted map[string]time.Time
 }
 

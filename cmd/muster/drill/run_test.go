@@ -136,10 +136,10 @@ func (r *run) others(not *member) []*member {
 	return slices.DeleteFunc(r.all(), func(m *member) bool { return m == not })
 }
 
-// sleep waits for the time d, and reports whether ctx is still alive.
+// sleep waits for the time d, and reports whether ctx has not ended.
 func sleep(ctx context.Context, d time.Duration) bool { return wait.Sleep(ctx, d) == nil }
 
-// dice makes the random choices of one goroutine.
+// dice is the random source of one goroutine.
 type dice struct{ *rand.Rand }
 
 // split returns dice for another goroutine.

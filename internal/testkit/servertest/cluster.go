@@ -12,7 +12,7 @@
 //
 // Virtual time advances only while all goroutines are blocked, which has three consequences:
 //
-//   - Work of the CPU takes no time. [Host.SetApplyDelay] stands in for it.
+//   - CPU work takes no time. [Host.SetApplyDelay] stands in for it.
 //   - A goroutine that waits for a sync.Mutex does not count as blocked. If the holder sleeps, the clock
 //     stops, and [Run] ends the process with the stacks of all goroutines.
 //   - A watch of etcd's package clientv3 waits for a global channel, and stops the clock too. Use the

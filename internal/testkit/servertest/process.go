@@ -68,6 +68,7 @@ func (p *process) run() {
 			select {
 			case <-s.Done():
 			case <-p.ctx.Done():
+				p.host.current()                       // waits until the host has taken its image of the disk
 				p.disk.SetCapacity(crashfs.Capacity{}) // Close could wait for space
 				_ = s.Close()                          // nobody sees the result
 			}
@@ -82,7 +83,7 @@ func (p *process) run() {
 	}
 }
 
-// context returns a context through which a server or a command gets the machine of this process.
+// context returns a context through which a server or a command gets the disk, network and clock of this process.
 func (p *process) context() context.Context {
 	ctx := fsys.NewContext(p.ctx, mounts{p})
 	ctx = clock.NewContext(ctx, func() time.Time { return time.Now().Add(time.Duration(p.host.clockOffset.Load())) })
