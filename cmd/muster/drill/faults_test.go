@@ -2,21 +2,16 @@ package drill
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/metadata"
-
 	"github.com/musterhq/muster/internal/testkit/crashfs"
 )
 
-// faults lists what can go wrong. Those that destroy data are in damage_test.go, and those that exhaust a
-// resource in reserves_test.go.
+// faults lists what can go wrong. Those that destroy data are in damage_test.go, those that exhaust a
+// resource in reserves_test.go, and those that check a deadline or a cost in promptness_test.go.
 var faults = []action{
 	{"crash", 6, ordinary, crash},
 	{"power-at-operation", 5, ordinary, losePowerAtOperation},
@@ -43,6 +38,7 @@ var faults = []action{
 
 	{"long-apply", 2, alone, stallApplyUnderLease},
 	{"no-quorum", 2, alone, stopMajority},
+	{"step-down", 1, alone, forwardToFormerLeader},
 	{"slow-joiner", 1, alone, joinSlowly},
 	{"slow-reader", 1, alone, readSlowly},
 	{"history", 1, alone, fillDiskWithHistory},
@@ -252,69 +248,4 @@ func slowDownNetwork(e *episode, d dice) bool {
 	return e.slowDown(d, fmt.Sprintf("the network has a latency of %v and a limit of %d bytes per second", latency, rate),
 		func(m *member) { m.SetLatency(latency); m.SetBandwidth(rate) },
 		func(m *member) { m.SetLatency(e.options.latency); m.SetBandwidth(0) })
-}
-
-// stallApplyUnderLease stalls Apply on all members, as a very large write does. A lease that is renewed
-// through any one member must get its responses, and survive.
-func stallApplyUnderLease(e *episode, d dice) bool {
-	m, stall := pick(d, e.all()...), d.between(4*time.Second, 12*time.Second)
-	l, err := e.root.grant(e.ctx, m, 2)
-	if err != nil {
-		return false
-	}
-	ctx, cancel := context.WithCancel(e.ctx)
-	var renewing sync.WaitGroup
-	defer renewing.Wait()
-	defer cancel()
-	renewing.Go(func() { e.root.keepAlive(ctx, m, l) })
-	e.sleep(time.Second)
-	e.say("Apply stalls for %v on all members, while a lease is renewed through %s", stall, m.Name)
-	for _, m := range e.all() {
-		m.SetApplyDelay(time.Hour)
-	}
-	e.sleep(stall)
-	left := time.Until(time.Unix(0, l.promised.Load()))
-	e.say("the stall ends")
-	for _, m := range e.all() {
-		m.SetApplyDelay(0)
-	}
-	if e.sleep(2 * time.Second); l.ended.Load() {
-		e.fail("a lease that was renewed in time has expired during a stall of Apply")
-	} else if left <= 0 {
-		e.fail("%s has not answered renewals during a stall of Apply", m.Name)
-	}
-	return true
-}
-
-// stopMajority stops all members but one. A request that requires a leader must then fail soon.
-func stopMajority(e *episode, d dice) bool {
-	survivor, kill := e.target(d), d.percent(50)
-	if e.voters < 3 || errorOf(e.root.read(e.ctx, survivor, allKeys(0))) != nil { // the read logs in
-		return false
-	}
-	e.say("all members but %s stop", survivor.Name)
-	for _, m := range e.others(survivor) {
-		defer m.hold()()
-		if kill {
-			m.Kill()
-		} else {
-			defer e.cutOff(m, []*member{survivor}, true, true)()
-			m.Kill()
-		}
-	}
-	e.sleep(5 * e.options.electionTimeout)
-	ctx := metadata.AppendToOutgoingContext(e.ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-	last, _ := e.record.revisions()
-	for what, send := range map[string]func(ctx context.Context) error{
-		"put": func(ctx context.Context) error { return e.root.put(ctx, survivor, registerPrefix+"last", 10) },
-		"read": func(ctx context.Context) error {
-			return errorOf(e.root.read(ctx, survivor, &pb.RangeRequest{Key: []byte("x")}))
-		},
-		"watch": func(ctx context.Context) error { return e.root.watch(ctx, survivor, last+1, 0) },
-	} {
-		if err := within(ctx, e.options.electionTimeout, send); !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
-			e.fail("five election timeouts after the quorum was lost, a %s that requires a leader has got: %v", what, err)
-		}
-	}
-	return true
 }
