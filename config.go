@@ -118,12 +118,11 @@ type Config struct {
 	// 30 times as long.
 	HashInterval time.Duration
 
-	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older
-	// log is deleted. Default 64 MiB. If the last snapshot was larger than that and than 1 MiB,
-	// its size applies instead, unless the state machine is [statemachine.Sized]. The members
-	// take their snapshots at different times. For a member that is catching up, a leader keeps
-	// more of its log: up to four times this size, or twice the size of its snapshot. The value is
-	// limited to 1/32 of the disk.
+	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older log is deleted. Default
+	// 64 MiB. If the last snapshot was larger than that and than 1 MiB, its size applies instead, unless the state
+	// machine is [statemachine.Sized]. The members take their snapshots at different times. SnapshotLogBytes is
+	// limited to 1/32 of the disk. A leader keeps more of its log for a member that is catching up: up to four times
+	// SnapshotLogBytes, or twice the size of its snapshot if that is more.
 	SnapshotLogBytes int64
 	// SnapshotSendBytesPerSecond limits the rate at which snapshots are sent; at least 100.
 	// Default: no limit.

@@ -8,10 +8,11 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// TakeSnapshot takes a snapshot now, unless the last one has everything that is applied. It returns when the older
-// snapshots are deleted, except those that are being sent. A node takes snapshots by itself; see
-// [Config.SnapshotLogBytes]. TakeSnapshot is for a state machine whose snapshots keep files on disk that it has
-// deleted. While the disk is full, it keeps trying.
+// TakeSnapshot takes a snapshot now, unless the newest snapshot already has all applied entries. It then deletes the
+// older snapshots, except those that are being sent. While the disk is full, it keeps trying.
+//
+// Most programs don't need TakeSnapshot, because a node takes snapshots by itself; see [Config.SnapshotLogBytes]. It
+// frees disk space if a snapshot holds links to files that the state machine has since deleted.
 //
 // Errors: ErrNotMember, ErrInCallback, ErrStopped, those of the disk, and the error of ctx.
 func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSnapshot(ctx) }
@@ -19,8 +20,8 @@ func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSna
 // maxSegmentBytes is the size of a segment of the log on a large disk.
 const maxSegmentBytes = 64 << 20
 
-// logLimit returns the most bytes that one segment of the log, and the log between two snapshots, should have. The log
-// keeps up to three times as much, which is a tenth of the disk.
+// logLimit returns the maximum size in bytes of a log segment, and of the entries between two snapshots. The whole
+// log can be three times as large, which is about a tenth of the disk.
 func logLimit(cfg Config, fs fsys.FS) int64 {
 	var total int64
 	if cfg.DiskSpace != nil {

@@ -46,8 +46,8 @@ type Inspection struct {
 	Outdated string `json:"outdated,omitempty"`
 	Unfit    string `json:"unfit,omitempty"` // why no cluster can be re-formed around this member; "" if one can
 
-	// Damage describes damage in the directory, or is "". The member repairs it when it starts after ForceNew.
-	// If its state machine lacks what that needs, Start fails; see [OpenRemains].
+	// Damage describes damage in the directory, or is "". The member repairs it when it starts after ForceNew. If the
+	// repair needs entries that the state machine lacks, Start fails; see [OpenRemains].
 	Damage string `json:"damage,omitempty"`
 
 	// HasLostWrites is true if the cluster has stopped because other members have lost acknowledged writes, and
@@ -61,8 +61,8 @@ func (r *Inspection) Role() cluster.Role { return (*recovery.Report)(r).Role() }
 // NeedsOutdated reports whether [ForceNewOptions.Outdated] overrides the reason in Unfit.
 func (r *Inspection) NeedsOutdated() bool { return (*recovery.Report)(r).NeedsOutdated() }
 
-// LacksWrites reports whether the cluster has stopped because another member has acknowledged writes that
-// this one lacks. Outdated names that member.
+// LacksWrites reports whether the cluster has stopped because this member lacks acknowledged writes that another
+// member has. Outdated names that member.
 func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrites() }
 
 // Compare returns a positive number if r is the better member to re-form the cluster

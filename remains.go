@@ -19,7 +19,8 @@ import (
 
 // Remains is what can be read of the data directory of a stopped node; see [OpenRemains].
 type Remains struct {
-	// MachineDir is the directory of the state machine. Open a copy of it, because Open may change it.
+	// MachineDir is the directory of the state machine. Open the state machine on a copy, because its Open may change
+	// the files.
 	MachineDir string
 	// Snapshots lists the snapshots, newest first.
 	Snapshots []RemainingSnapshot
@@ -29,7 +30,7 @@ type Remains struct {
 	OpenEnd   bool
 	// Alone is set if the node is the only member of its cluster. Otherwise other members may have more.
 	Alone bool
-	// BetterCopy is the name of a member that is known to have acknowledged writes that this node lacks, or "".
+	// BetterCopy is the name of a member that is known to hold acknowledged writes that this node lacks, or "".
 	BetterCopy string
 	// Damage lists the damage outside MachineDir.
 	Damage []error
@@ -51,8 +52,8 @@ type IndexRange struct {
 	Last  uint64 `json:"last"`
 }
 
-// OpenRemains locks and reads the data directory of a stopped node, however damaged it is. It changes no file.
-// It is for the last copy of the data, if Start and ForceNew refuse the directory: load the newest state that is
+// OpenRemains locks and reads the data directory of a stopped node, however damaged it is. It changes no file. Use it
+// if the directory is the last copy of the data, and both Start and ForceNew refuse it. Load the newest state that is
 // intact, bring it up to date with [Remains.Replay], and found a new cluster from it with [Restore].
 //
 // The caller must close the result. Errors: ErrData if the directory is in use, or is not that of a node.

@@ -27,8 +27,8 @@ func (e TwoClusters) Text() string {
 // LogsDiffer reports that members have different committed entries, as after a disk was put back
 // to an older state. This member takes no part in the cluster until an operator re-forms it.
 type LogsDiffer struct {
-	// Keep is the name of the member whose data to keep. A member with more may be found later,
-	// so the reason [CodeConflictLogsDiffer] has the last word.
+	// Keep is the name of the member whose data to keep. A member with more of the lost writes may be found later, so
+	// check the reason [CodeConflictLogsDiffer] before you act on it.
 	Keep string `json:"keep"`
 }
 

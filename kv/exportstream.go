@@ -24,7 +24,7 @@ func (s *Store) exportStream(ctx context.Context, windowBytes int) (*Export, err
 	r, w := io.Pipe()
 	measured, done := make(chan int64, 1), make(chan error, 1)
 	go func() {
-		// The store can't be closed while a write waits for the reader.
+		// End a write that waits for the reader when ctx ends. It would keep the store from being closed.
 		defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
 		err := s.readSnapshot(func(sn *pebble.Snapshot, st *engine.State) error {
 			exported, err := exportState(sn, st)

@@ -58,8 +58,9 @@ func InspectStopped(ctx context.Context, fs vfs.FS, dir string) (*Stopped, error
 	return s, nil
 }
 
-// Copy writes all that is intact to the empty directory dir, which [Store.Open] can then open. If the store is
-// damaged, the caller should first set s.Applied if it knows that index, and Copy completes s.Damage.
+// Copy writes all intact data to the empty directory dir, which [Store.Open] can then open. If the store is damaged,
+// the caller should first set s.Applied if it knows that index, and Copy replaces s.Damage by a list of all damage
+// that it has met.
 func (s *Stopped) Copy(ctx context.Context, dir string) (loss Loss, err error) {
 	e := newTemporary(s.fs).engine
 	if len(s.Damage) == 0 {

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/internal/testkit/servertest"
 )
 
-// Two of three members have a write when the power fails, and a bit of one's newest record flips. That member
-// and the third must not elect a leader before the second returns.
+// Two of three members have a write when the power fails, and a bit flips in the newest record of one of the two.
+// That member and the one without the write must not elect a leader before the intact member returns.
 func TestAcknowledgedWriteSurvivesAFlippedBit(t *testing.T) {
 	for _, victim := range []int{0, 1} { // the leader, and a follower
 		t.Run(fmt.Sprint(victim), func(t *testing.T) {

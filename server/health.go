@@ -80,7 +80,8 @@ func (s *Server) readyChecks() (checks []check) {
 	return checks
 }
 
-// tryRead reads one key, to find a fault that is no known obstacle yet. Its error messages use etcd's prefixes.
+// tryRead reads one key, to find faults that [Server.obstacles] doesn't know of yet. Its error messages use etcd's
+// prefixes.
 func (s *Server) tryRead(ctx context.Context, serializable bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()

@@ -194,7 +194,8 @@ func (c *Config) enableTLS(
 // configFunc returns the configuration for one handshake.
 type configFunc = func(*tls.ClientHelloInfo) (*tls.Config, error)
 
-// withClock returns a function like config, whose handshakes check the certificates of clients by the clock wall.
+// withClock returns a function like config, whose handshakes check the certificates of clients against the given wall
+// clock.
 func withClock(config configFunc, wall clock.Clock) configFunc {
 	return func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c, err := config(hello)

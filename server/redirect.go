@@ -16,7 +16,7 @@ import (
 )
 
 // redirect decides whether clients are sent to other members. That happens while this member has a local obstacle and
-// another member has none. If all members have one, such as a transaction that takes long, requests wait as usual.
+// another member has none. If all members have one, as during a long transaction, requests wait as usual.
 type redirect struct {
 	s       *Server
 	verdict atomic.Pointer[verdict]
@@ -35,7 +35,7 @@ type redirect struct {
 type verdict struct {
 	cause error // nil: clients are served
 
-	// replaced ends when clients are no longer served, or are served again.
+	// replaced ends when the verdict changes from serving clients to sending them away, or back.
 	replaced context.Context //nolint:containedctx // streams wait for it
 	replace  context.CancelFunc
 }
@@ -146,8 +146,9 @@ func (r *redirect) decide(ctx context.Context) error {
 	return cause
 }
 
-// isIdle reports whether the log has not grown since another member reported the same applied index. That holds only
-// for a while: a heartbeat tells a follower the commit index only as far as the follower has the log.
+// isIdle reports whether the log has not grown since another member reported the same applied index. Such a report
+// expires, because a follower can't see that it is behind: the commit index in a heartbeat never exceeds the
+// follower's own log.
 func (r *redirect) isIdle(st *cluster.Status) bool {
 	return st.Last == st.Applied && st.Applied == r.reported.index && time.Since(r.reported.at) < 2*r.maxLag()
 }
@@ -197,8 +198,8 @@ func askEarlierRelease(ctx context.Context, m *service.Member, id cluster.NodeID
 	return servingResponse{Serves: resp.Status.Leader != 0 && self.DiskStalled == 0, Applied: resp.Status.Applied}
 }
 
-// decideOutsideCluster is decide for a node that is founding, joining or being repaired. Requests wait for a
-// cluster that doesn't exist yet, and for a join that is quick.
+// decideOutsideCluster is decide for a node that is founding, joining or being repaired. It sends clients away only
+// after the cluster has existed for maxLag. Until then, requests wait.
 func (r *redirect) decideOutsideCluster() error {
 	switch {
 	case !r.clusterExists():

@@ -16,8 +16,8 @@ import (
 	"github.com/musterhq/muster/server/internal/route"
 )
 
-// notSent is the only error after which etcd's Go client repeats a write, at its next endpoint; see
-// isSafeRetryMutableRPC there. It must be returned only for a request that had no effect.
+// notSent makes etcd's Go client retry a request at its next endpoint, even if the request is a write; see
+// isSafeRetryMutableRPC in that client. It must be returned only for a request that had no effect.
 //
 // Closing the connections would move the clients too, but would also lock out the operator.
 var notSent = status.Error(codes.Unavailable, "there is no connection available")
@@ -90,7 +90,7 @@ func (r *redirect) holdWhileCatchingUp(ctx context.Context) {
 	}
 }
 
-// isJoining reports whether this node has no data of a cluster that exists.
+// isJoining reports whether the cluster exists, but this node has not received its data yet.
 func (r *redirect) isJoining() bool {
 	g := r.s.node.Glance()
 	if g.ClusterID.IsZero() {

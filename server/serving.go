@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/server/internal/etcdapi"
 )
 
-// obstacle is one cause for which this member can't serve all requests now.
+// obstacle is a condition that keeps this member from serving some or all requests.
 type obstacle struct {
 	check string // the name by which a health check excludes it
 	alarm bool
@@ -23,7 +23,7 @@ type obstacle struct {
 	// local is set if other members may not have this obstacle, and requests would fail here. Clients are then sent
 	// to another member, if one can serve them.
 	local bool
-	// unexplained is set if neither the node nor a service has a reason for it.
+	// unexplained is set if no other reason of `muster why` describes the obstacle. servingService then adds one.
 	unexplained bool
 }
 

@@ -49,7 +49,7 @@ func (l *logged) String() string {
 	return l.buf.String()
 }
 
-// want waits for words in the log.
+// want waits until the log contains the given text.
 func (l *logged) want(t testing.TB, words string) {
 	t.Helper()
 	eventually.NoError(t, fmt.Sprintf("the log says %q", words), func() error {

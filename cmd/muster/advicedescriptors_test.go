@@ -51,7 +51,7 @@ func (w *world) flood(addr string, n int) {
 	}
 }
 
-// runsOutOfDescriptors reports to the pool of n1's first process that another part of it has used all descriptors.
+// runsOutOfDescriptors acts as if other code in n1's first process had used up all file descriptors.
 func runsOutOfDescriptors(w *world) {
 	w.limitDescriptors("n1", 256)
 	w.found("n1")

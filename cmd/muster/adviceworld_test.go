@@ -266,7 +266,7 @@ func (w *world) until(what string, ok func() bool) {
 		if ok() {
 			return nil
 		}
-		time.Sleep(100 * time.Millisecond) // most conditions run a command, which costs more than this time does
+		time.Sleep(100 * time.Millisecond) // poll rarely: most conditions run a command, and virtual time is cheap
 		return allWhy{w}
 	})
 }

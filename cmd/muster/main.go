@@ -39,8 +39,8 @@ type app struct {
 	out, err io.Writer
 	env      map[string]string
 	exit     func(code int)
-	signals  chan os.Signal // replaces the signals of the system, unless it is nil
-	network  muster.Network // replaces the network of the system, unless it is nil
+	signals  chan os.Signal // if not nil, replaces the signals of the operating system
+	network  muster.Network // if not nil, replaces the network of the operating system
 }
 
 // run executes a command line.

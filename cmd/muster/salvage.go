@@ -69,7 +69,8 @@ func (a *app) salvage(ctx context.Context, dir, path string, opt salvage.Options
 	return salvage.Save(ctx, dir, path, opt)
 }
 
-// withSalvaged saves the stopped member in dir to a temporary file in parent, and calls use with that file.
+// withSalvaged saves the data of the stopped member in dir to a temporary file in parent, and calls use with that
+// file.
 func (a *app) withSalvaged(
 	ctx context.Context, dir, parent string, opt salvage.Options, use func(*os.File) error,
 ) (r salvage.Report, err error) {

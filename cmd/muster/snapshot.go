@@ -51,7 +51,8 @@ If FILE ends in .gz, .zst, .zip, .tar, .tar.gz or .tar.zst, it gets that format.
 is -, the plain snapshot goes to standard output; keep it only if the exit code is 0.
 
 The member prepares the file on its own disk, where it needs up to three times the size
-of all keys and values.
+of all keys and values. A member that is short of space streams the snapshot instead,
+which is slower and needs no space.
 
 With --data-dir, the command reads the data directory of a stopped member instead, and
 changes nothing in it. If files are damaged, it saves the newest state that is intact,

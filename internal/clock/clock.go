@@ -1,4 +1,4 @@
-// Package clock provides a member's wall clock, which a test can set wrong.
+// Package clock provides a member's wall clock, which a test can set to a wrong time.
 //
 // The wall clock is for times that leave the process or come from outside: the time stamps of commands,
 // backups and audit records, and the validity of certificates and tokens. Durations and deadlines use

@@ -9,8 +9,8 @@ import (
 // retryInterval is the time between two attempts to open a file.
 const retryInterval = 50 * time.Millisecond
 
-// Retry calls f, which needs a descriptor of [Process]. While a member runs, Retry repeats the call for as long
-// as the process has no descriptor left. So that error reaches only members that start or stop.
+// Retry calls f, which opens a file. If f fails because the process has no descriptor left, Retry frees some with
+// [Pool.Relieve] and calls f again. It returns that error only if no member is running, as during a start or a stop.
 func Retry(f func() error) error {
 	for {
 		if err := f(); !Process.Relieve(err) {
@@ -32,8 +32,9 @@ func Open[T any](open func() (T, error)) (result T, err error) {
 // relief is the number of connections that one call of Relieve closes.
 const relief = 16
 
-// Relieve reports whether err says that there is no descriptor left, and a member runs. If so, it closes some
-// connections of clients, and keeps clients from using those descriptors for a while. A nil pool does nothing.
+// Relieve frees descriptors if err says that none is left. It closes some connections of clients, and keeps clients
+// from using those descriptors for a while. It reports whether the caller should try again. It does nothing and
+// returns false for other errors, if no member is running, and if p is nil.
 func (p *Pool) Relieve(err error) bool {
 	if p == nil || !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 		return false

@@ -1,12 +1,12 @@
-// Package descriptors divides the file descriptors of a process, so that connections can't take those that
-// the members need.
+// Package descriptors divides the file descriptors of a process, so that connections can't use up the descriptors
+// that a member needs for its files and its peers.
 //
 // Each running member reserves a share of the limit for its store, its log, its snapshots and its peers.
 // Connections to peer ports get a small share until they have shown that they come from a peer, and clients
 // get the rest. If a share is used up, a new connection replaces one that isn't in use; see [Pool.Admit].
 //
-// The shares are estimates, and the rest of the program needs descriptors too. So a file that can't be
-// opened makes the pool close connections, and is then opened again; see [Retry].
+// The shares are estimates, and the rest of the program needs descriptors too. So if a file can't be opened for lack
+// of a descriptor, the pool closes connections and the open is retried; see [Retry].
 package descriptors
 
 import (
@@ -27,7 +27,7 @@ type Pool struct {
 	streaming int              // slots of clients that have a stream
 	short     [kinds]time.Time // when a connection or a stream last found no room
 	exhausted time.Time        // when the process last had no descriptor left
-	ceiling   int              // the room for clients for a while after exhausted
+	ceiling   int              // maximum number of client connections, for reportTime after exhausted
 }
 
 // Process is the pool of this process. It follows changes of the limit.
@@ -52,8 +52,8 @@ func FromContext(ctx context.Context) *Pool {
 	return Process
 }
 
-// For returns the pool for the connections of l. That is nil if they need no descriptors of p.
-// A nil p stands for [Process].
+// For returns the pool that limits the connections of l. It returns nil if they use no descriptors of p, as with a
+// listener in memory in a real process. A nil p stands for [Process].
 func (p *Pool) For(l net.Listener) *Pool {
 	if p != nil && p != Process {
 		return p
@@ -82,7 +82,7 @@ const (
 	// forMember is a member's reserve besides its tables: for the connections of about six peers, segments
 	// of the log, snapshots, compactions and backups.
 	forMember = 64
-	// maxStrangers is the share of peer ports under a high limit, besides four for each member.
+	// maxStrangers is the maximum number of connections of the kind Stranger. Each member adds four to it.
 	maxStrangers = 512
 	// minRoom is the smallest share of each kind of connection.
 	minRoom = 8
@@ -124,7 +124,7 @@ type Shortage struct {
 	Exhausted bool // the process has had no descriptor left
 }
 
-// Shortage returns what is short now, or was during the last seconds.
+// Shortage reports which shares are used up, or were during the last ten seconds.
 func (p *Pool) Shortage() Shortage {
 	p.mu.Lock()
 	defer p.mu.Unlock()

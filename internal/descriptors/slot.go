@@ -35,7 +35,7 @@ type Slot struct {
 	streams int
 }
 
-// spare returns how many places of a share are kept for passing connections, such as health probes and commands.
+// spare returns how many places of a share are kept for short-lived connections, such as health probes and commands.
 func spare(room int) int { return min(max(room/8, 16), room/2, 256) }
 
 // grace returns how long a connection may be quiet before it can be replaced. With fewer places that time is
@@ -55,8 +55,8 @@ const (
 // and waits for a short time if none can be closed yet. If ctx ends first, it closes conn and returns an error.
 // A nil pool returns a nil Slot.
 //
-// Only connections that have never sent a request, and the few newest ones without a stream, are closed.
-// So clients that were there before the shortage keep their connections, and newcomers take turns.
+// Only connections that have never sent a request, and the few newest ones without a stream, are closed. So clients
+// that connected before the shortage keep their connections, and new connections replace each other.
 func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, error) {
 	if p == nil {
 		return nil, nil
@@ -75,7 +75,8 @@ func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, err
 	}
 }
 
-// tryAdmit returns a new slot if there is room. Otherwise it returns a slot that it has released, or nothing.
+// tryAdmit returns a new slot if there is room. Otherwise it tries to release another slot, and returns that slot as
+// replaced. The caller must close its connection and try again.
 func (p *Pool) tryAdmit(kind Kind, conn io.Closer) (slot, replaced *Slot) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -168,7 +169,7 @@ func (s *Slot) BeginRequest() {
 	}
 }
 
-// EndRequest ends what BeginRequest has begun.
+// EndRequest records the end of a request for which BeginRequest was called.
 func (s *Slot) EndRequest() {
 	if s != nil {
 		s.lastUse.Store(int64(max(time.Since(s.admitted), 1)))
@@ -198,7 +199,7 @@ func (s *Slot) BeginStream() error {
 	return nil
 }
 
-// EndStream ends what a successful BeginStream has begun.
+// EndStream records the end of a stream for which BeginStream has succeeded.
 func (s *Slot) EndStream() {
 	if s == nil {
 		return

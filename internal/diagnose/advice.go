@@ -108,8 +108,8 @@ func IsConflict(r Reason) bool {
 		event.CodeConflictLogsDiffer}, r.Code)
 }
 
-// Halted reports whether the reasons say that the members' logs differ. No other reason must be
-// shown then, because its advice may discard the last copy of the lost writes.
+// Halted reports whether the reasons say that the members' logs differ. The caller must then show no other reason,
+// because its advice may discard the last copy of the lost writes.
 func Halted(reasons []Reason) bool { return has(reasons, event.CodeConflictLogsDiffer) }
 
 // has reports whether one of the reasons has the given code.

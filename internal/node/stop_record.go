@@ -8,8 +8,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/raftlog"
 )
 
-// saveLogEnd records where the closed log ends, and the membership. With these second copies, the next start
-// can replace a damaged log or snapshot from the state machine. cause is why the node stops.
+// saveLogEnd records the end of the closed log and the membership in the repairs file. With these copies and the
+// state machine, the next start can replace a damaged log or snapshot. cause is why the node stops.
 func (n *Node) saveLogEnd(cause error) {
 	meta, log := n.m.AppliedMeta(), n.cfg.Disk.Log
 	if meta == nil || errors.Is(cause, member.ErrLogIncomplete) || log.Doubt() != (raftlog.Doubt{}) {

@@ -144,7 +144,8 @@ func (d *Disk) open() (err error) {
 	return d.checkPeersFile()
 }
 
-// withAdvice adds what an operator can do, if err is damage that this node can't repair in the directory at path.
+// withAdvice adds advice for the operator to an error about damage that this node can't repair. path is the data
+// directory. Other errors are returned unchanged.
 func withAdvice(path string, err error) error {
 	if !salvage.IsDamage(err) {
 		return err
@@ -221,7 +222,8 @@ func (d *Disk) acceptLog(last uint64) error {
 	return nil
 }
 
-// openMachineEarly opens the state machine to learn its index, unless that was tried before or must not be done.
+// openMachineEarly opens the state machine to learn its index, unless that was tried before or its files must be
+// discarded.
 func (d *Disk) openMachineEarly() {
 	if d.Machine == nil && d.machineErr == nil && !d.Journal.Record().Repair.DiscardMachine {
 		d.machineErr = d.tryOpenMachine()
@@ -326,9 +328,9 @@ func (d *Disk) checkPeersFile() error {
 	return d.Journal.SetAside(datadir.PartPeers)
 }
 
-// require repairs the damage in part from the member's other files, and then returns errRepaired. If they don't
-// suffice, it records that only other members can repair the damage. It returns the damage as an error if there
-// are none.
+// require repairs the damaged part from the member's other files, and then returns errRepaired. If those files don't
+// suffice, it records that the repair needs other members. If there are no other members, it returns cause with
+// advice.
 func (d *Disk) require(n need, part datadir.Part, cause error) error {
 	provenAlone, err := d.repairFromOwnFiles(part, cause)
 	if err != nil {

@@ -26,8 +26,8 @@ var (
 // maxOwnRepairs is the number of parts that one start repairs: identity, state, log, manifest and snapshot.
 const maxOwnRepairs = 5
 
-// repairFromOwnFiles returns errRepaired if it has repaired the damage in part, and nil if the member's other
-// files don't suffice. alone reports whether they show that there is no other member.
+// repairFromOwnFiles returns errRepaired if it has repaired the damaged part, and nil if the member's other files
+// don't suffice. alone reports whether those files show that there is no other member.
 func (d *Disk) repairFromOwnFiles(part datadir.Part, cause error) (alone bool, err error) {
 	r, err := salvage.Read(d.Dir)
 	if salvage.IsDamage(err) {

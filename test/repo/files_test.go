@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// seamed lists the folders whose packages reach files only through package fsys.
-const seamed = ". admin kv server internal/core internal/etcd internal/node internal/repair internal/storage"
+// fsysFolders lists the folders whose packages reach files only through package fsys.
+const fsysFolders = ". admin kv server internal/core internal/etcd internal/node internal/repair internal/storage"
 
 // fileCall matches the names through which a package would bypass package fsys.
 var fileCall = regexp.MustCompile(`^(os\.(Ch(dir|mod|own|times)|CopyFS|Create.*|DirFS|Link|Lstat|Mkdir.*|Open.*|` +
@@ -45,7 +45,7 @@ func TestFilesGoThroughTheSeam(t *testing.T) {
 	limited := []string{"internal/etcd/etcdsnap/write.go", "internal/etcd/target/directory.go", "server/internal/audit/file.go"}
 	for _, p := range parseTree(t) {
 		inFolder := func(folder string) bool { return within(p.path, folder) }
-		if !slices.ContainsFunc(strings.Fields(seamed), inFolder) || realFiles[p.path] != "" {
+		if !slices.ContainsFunc(strings.Fields(fsysFolders), inFolder) || realFiles[p.path] != "" {
 			continue
 		}
 		for _, f := range p.files {

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// ownPolling lists the functions that may have such a loop as [polls] finds, by file.
+// ownPolling lists the functions that may have a polling loop of their own, by file; see [polls].
 var ownPolling = map[string]string{
 	"test/etcd/apiserver/faults_test.go":   "until",        // its module does not depend on muster
 	"examples/scheduler/scheduler_test.go": "disturb",      // injects faults until the test is done

@@ -418,9 +418,9 @@ func TestOnlyMemberKeepsTheLastCopy(t *testing.T) {
 		subtestInVirtualTime(t, filepath.Base(kind), func(t *testing.T) {
 			c := startStores(t, 1, 1, scrubInterval)
 			c.dropOldLog()
-			c.write(1) // which is not in the snapshot
+			c.write(1) // a write that the snapshot lacks
 			c.Crash("n1")
-			c.harm(c.files("n1", "machine/CURRENT")[0], "delete") // or the store would be a second copy
+			c.harm(c.files("n1", "machine/CURRENT")[0], "delete") // otherwise the store would be a second copy
 			undo := c.harm(slices.Max(c.files("n1", kind)), "delete")
 			for range 10 { // as under a supervisor
 				_, err := c.TryStart("n1")

@@ -12,11 +12,10 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// Raft assumes that no disk loses what it has synced, so that every leader has all committed
-// entries. A disk that was put back to an older state breaks that assumption, and raft doesn't
-// notice: a follower acknowledges an append below its commit index without comparing terms, and
-// installs any snapshot above that index. This file checks the assumption before raft gets a
-// message, and halts the replica if it is false.
+// Raft assumes that no disk loses what it has synced, so that every leader has all committed entries. A disk that was
+// put back to an older state breaks that assumption, and raft doesn't notice: a follower acknowledges an append below
+// its commit index without comparing terms, and installs any snapshot above that index. This file checks the
+// assumption before raft gets a message, and halts the replica if the assumption is broken.
 
 // terms tracks the terms of this member's log.
 type terms struct {
@@ -46,8 +45,8 @@ type Diverged struct {
 	Log  wire.LogSummary // what is known about the peer's log
 }
 
-// SummarizeLog returns the summary of a stored log. earlier is a summary of committed entries from an
-// earlier run, and may be zero. It provides the terms of compacted entries, the leaders, and a commit index.
+// SummarizeLog returns the summary of a stored log. earlier is a summary of committed entries from an earlier run,
+// and may be zero. earlier provides the terms of compacted entries, the leaders of the terms, and a commit index.
 func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 	termOf := func(index uint64) uint64 {
 		term, _ := log.Term(index) // the index is in the log
@@ -61,8 +60,8 @@ func SummarizeLog(log Log, earlier wire.LogSummary) wire.LogSummary {
 		stored.Extend(wire.TermSpan{First: first, Last: first + n - 1, Term: term})
 		first += n
 	}
-	// A log that has dropped its last record may again end in entries which that record had
-	// overwritten. They are not committed, so earlier counts only as far as the log agrees with it.
+	// A log that has dropped its last record may again end in entries which that record had overwritten. They are not
+	// committed, so use the earlier summary only as far as the log agrees with it.
 	if index := earlier.DiffersAt(stored); index > base {
 		earlier = earlier.Through(index - 1)
 	} else if index > 0 {
@@ -207,7 +206,8 @@ func (r *Replica) admitAck(m *raftpb.Message) bool {
 		r.terms.matched[cluster.NodeID(m.GetFrom())] = true
 		return true
 	}
-	// The term of that entry is unknown. An earlier one than this leader's makes it the original.
+	// The term of the acknowledged entry is unknown. Assume one below this leader's, so that the follower's log
+	// counts as the original; see [wire.LogSummary.Supersedes].
 	span := wire.TermSpan{First: index, Last: index, Term: m.GetTerm() - 1}
 	r.distrust(m, wire.LogSummary{Commit: index, Spans: []wire.TermSpan{span}}, r.leads())
 	return false
@@ -216,10 +216,10 @@ func (r *Replica) admitAck(m *raftpb.Message) bool {
 // lacksAcknowledged reports whether m shows that this member has lost entries that it has acknowledged to
 // the leader, and then sets Effects.LostEntries. It may lower the commit index of a heartbeat.
 //
-// A heartbeat's commit index is at most what this member has acknowledged in that term, so raft accepts it
-// without comparing terms, and panics if it is beyond the log. But after damage or a rollback, the log may
-// again have entries that the leader has overwritten. Only a log that ends in the leader's term is sure to
-// have none. Any other log gets its commit index from the appends, for which raft compares terms.
+// A heartbeat's commit index is at most what this member has acknowledged in that term, so raft accepts it without
+// comparing terms, and panics if it is beyond the log. But after damage or a rollback, the log may again have entries
+// that the leader has overwritten. Only a log that ends in the leader's term is sure to have no such entries. Any
+// other log gets its commit index from the appends, for which raft compares terms.
 func (r *Replica) lacksAcknowledged(m *raftpb.Message) bool {
 	t, leader := &r.terms, cluster.NodeID(m.GetFrom())
 	heartbeat := m.GetType() == raftpb.MsgHeartbeat && m.GetTerm() >= r.basic.GetTerm()
@@ -238,17 +238,17 @@ func (r *Replica) lacksAcknowledged(m *raftpb.Message) bool {
 	return false
 }
 
-// suspectTimeouts is the number of election timeouts for which a leader may lack committed entries
-// before that counts as a proof.
+// suspectTimeouts is the number of election timeouts for which a leader may lack committed entries before the replica
+// concludes that the leader has lost them.
 const suspectTimeouts = 4
 
 // distrust handles a message which shows that the leader of its term lacks committed entries.
 //
-// That is proven to be a loss if the leader has committed other entries. Otherwise the leader may
-// only be deposed: a follower can get a commit index from a snapshot, and crash before it has
-// stored the term of the snapshot's sender. A deposed leader steps down within two election
-// timeouts, while any other leader keeps repeating its unanswered append. Only ticks with a message
-// count, because a deposed leader may send many messages at once, or may be paused for a long time.
+// If the leader has committed other entries in their place, the loss is proven, and the replica halts. Otherwise the
+// sender may just be a deposed leader: a follower can get a commit index from a snapshot, and crash before it has
+// stored the term of the snapshot's sender. So the replica halts only if such messages keep coming. A deposed leader
+// steps down within two election timeouts, while any other leader keeps repeating its unanswered append. Only ticks
+// with a message count, because a deposed leader may send many messages at once, or may be paused for a long time.
 func (r *Replica) distrust(m *raftpb.Message, peerLog wire.LogSummary, proven bool) {
 	switch s := &r.terms.suspect; {
 	case s.term != m.GetTerm():

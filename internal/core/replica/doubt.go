@@ -20,12 +20,13 @@ import (
 // can't tell a write that a crash interrupted from one that was acknowledged and then damaged (Alagappan et
 // al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Such a member is in doubt.
 //
-// The member's term and vote are stored twice, so it never votes twice in a term, and never follows a leader
-// that it has deposed. Only entries may be missing, and none of them has a later term than the member. That
-// gives the limit of the doubt: the last entry that the log can have had. The member's vote is sure if the
-// candidate's log has reached that limit. Otherwise it is marked as doubtful, also if it is for the member itself.
+// The member's term and vote are stored twice, so it never votes twice in a term, and never follows a leader that it
+// has deposed. Only entries may be missing, and none of them has a later term than the member. That gives the limit
+// of the doubt: the last entry that the log can have had. The member's vote is sure if the candidate's log has
+// reached that limit. Otherwise it is marked as doubtful, even if the member votes for itself.
 //
-// A candidate passes doubtful votes to raft only if one of these holds in each half of its configuration:
+// A candidate passes doubtful votes to raft only if one of two rules holds. In a joint configuration, each half must
+// meet one of them.
 //
 //  1. The voters that have granted a sure vote include a member of every quorum. One of them then has
 //     each committed entry, and has compared its log with the candidate's.
@@ -97,8 +98,8 @@ func (r *Replica) SetDoubt(d Doubt) { r.doubts.own, r.doubts.covered = d, map[ui
 // InDoubt reports whether this member's log may lack entries that it has acknowledged.
 func (r *Replica) InDoubt() bool { return r.doubts.own != Doubt{} }
 
-// watchDoubt runs at each tick, and ends the doubt if the leader stays the same. After an election it is not
-// needed: the log ends the doubt when it gets an entry of a later term.
+// watchDoubt runs at each tick. It ends a doubt under a leader that was elected before the doubt began. After an
+// election that is not needed: the log ends the doubt when it gets an entry of a later term.
 //
 // It is not enough to reach the commit index, because the leader may still count this member's acknowledgement
 // of a later entry. So this member asks the leader to append a new entry. That entry follows every entry that
@@ -116,7 +117,8 @@ func (r *Replica) watchDoubt() {
 	}
 	if self, ok := r.membership.Member(r.cfg.Self.ID); ok && r.basic.Lead != raft.None && r.tick >= d.nextAsk {
 		d.nextAsk = r.tick + uint64(r.cfg.ElectionTicks)
-		// An update that changes nothing provides an entry, also under a leader of an earlier release.
+		// The entry is an update of this member that changes nothing. A leader of an earlier release accepts that
+		// too.
 		r.out.OwnChanges = append(r.out.OwnChanges, wire.Change{
 			Request: request,
 			Steps:   []wire.Step{{Op: wire.OpUpdate, Member: self.Renewed(r.cfg.Self)}},

@@ -46,9 +46,9 @@ func (r *Replica) Followers() (out []Follower) {
 	return out
 }
 
-// rejectsMatched reports whether m rejects an append after an entry that its sender has
-// acknowledged. Such a response is outdated, or the sender has lost entries, which it learns from
-// the next heartbeat. Raft can't go back further, and would repeat the append without a pause.
+// rejectsMatched reports whether m rejects an append after an entry that its sender has acknowledged. Either the
+// response is outdated, or the sender has lost entries and will learn that from the next heartbeat. Raft never goes
+// back behind an acknowledged entry, and would repeat the append without a pause.
 func (r *Replica) rejectsMatched(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgAppResp && m.GetReject() && r.termStart > 0 && m.GetTerm() == r.basic.GetTerm() &&
 		m.GetIndex() <= r.progress()[cluster.NodeID(m.GetFrom())].Match

@@ -19,7 +19,7 @@ type proposals struct {
 	inFlight  inFlight
 	led       uint64                    // last term that this member has led since it started; 0 if none
 	forwarded map[cluster.NodeID]uint64 // highest number that each follower has forwarded in that term
-	rejected  rejection                 // the last one that this member has received
+	rejected  rejection                 // the last rejection of commands that this member has forwarded
 	group     []byte                    // buffer for the proposed entry, which raft copies
 }
 
@@ -211,9 +211,9 @@ func (r *Replica) proposeGroup() {
 // entry.
 const maxKeptGroup = 2 << 20
 
-// forward sends the waiting commands to the leader. After a rejection it waits for the next tick
-// or the next leader: callers propose a rejected command again at once, and a leader that has
-// stepped down would reject it as fast.
+// forward sends the waiting commands to the leader. After a rejection it waits for the next tick or the next leader:
+// callers propose a rejected command again at once, and a leader that has stepped down would reject it again, in a
+// tight loop.
 func (r *Replica) forward() {
 	p := &r.proposals
 	if p.rejected == (rejection{r.basic.GetTerm(), r.tick}) {

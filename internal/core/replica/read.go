@@ -22,7 +22,7 @@ type reads struct {
 	confirmed []confirmedReads
 
 	ahead          map[uint64]bool // the tokens in waiting and batch that ReadAhead has added
-	confirmedAhead []ReadDone      // such reads, with a read index that this member doesn't know to be committed
+	confirmedAhead []ReadDone      // reads of ReadAhead that wait until their read index is committed here
 }
 
 // confirmedReads is a batch of reads that has received its read index from the leader, and
@@ -36,8 +36,8 @@ type confirmedReads struct {
 // identify the read. It appears in Effects.Reads when the read may proceed.
 func (r *Replica) Read(token uint64) { r.reads.waiting = append(r.reads.waiting, token) }
 
-// ReadAhead is like Read, but doesn't wait for the applier. The read is done when Effects.Append has had
-// all entries up to the read index, which is then the Index of its [ReadDone].
+// ReadAhead is like Read, but doesn't wait for the applier. The read is done when all entries up to the read index
+// have been passed to the log writer. The Index of its [ReadDone] is the read index.
 func (r *Replica) ReadAhead(token uint64) {
 	if r.reads.ahead == nil {
 		r.reads.ahead = map[uint64]bool{}

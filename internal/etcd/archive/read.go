@@ -152,8 +152,8 @@ func (r *reader) decode(keys *Keys, free freeList[decompressor], read func(*deco
 	return summary, nil
 }
 
-// decompressor holds the buffers with which one body is read. It contains a channel, which tests in
-// virtual time must not share. So there is no global list of free ones.
+// decompressor holds the buffers with which one body is read. There is no global free list of decompressors, because
+// each contains a channel, and tests in virtual time must not share channels.
 type decompressor struct {
 	zstd    *zstd.Decoder
 	records *bufio.Reader

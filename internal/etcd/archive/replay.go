@@ -16,7 +16,7 @@ import (
 // replay is one attempt to load the files of a plan into a store.
 type replay struct {
 	*extraction
-	disk   fsys.FS // that holds dir
+	disk   fsys.FS // the file system of dir
 	dir    string
 	loader journal.Loader // nil: only point is updated
 

@@ -26,7 +26,8 @@ func readReal(fs fsys.FS, path string, read func(path string) error) error {
 	})
 }
 
-// writeReal calls write with a path at which to create a real file. The file is then at path.
+// writeReal creates the file at path in fs. It calls write with the path at which write must create a real file, and
+// copies that file to fs if necessary.
 func writeReal(fs fsys.FS, path string, write func(path string) error) error {
 	if fs == fsys.OS {
 		return write(path)

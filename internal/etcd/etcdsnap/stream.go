@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Stream writes the database of a snapshot without any file. In return it reads the changes twice, and needs them in
-// order.
+// Stream writes the database of a snapshot to an [io.Writer], without a temporary file. Unlike a [Writer], it reads
+// the changes twice, and needs them in order.
 type Stream struct {
 	State State
 	// Changes calls visit with each change in the order of their positions, and returns the first error. If

@@ -44,7 +44,8 @@ func (w *pageWriter) end() {
 	}
 }
 
-// writeHead writes the first pages of a database that has the given number of pages. root lists its buckets.
+// writeHead writes the first pages of a database that has the given number of pages. root is the ID of the page that
+// lists the buckets.
 func (w *pageWriter) writeHead(root, pages uint64) {
 	for txID := range uint64(2) {
 		w.begin(metaFlag, 0, pageLen)

@@ -152,7 +152,7 @@ var allBuckets = []string{
 	"cluster", "members", "members_removed",
 }
 
-// each calls store with each entry in which a snapshot holds st, and returns the first error.
+// each encodes st as entries of a snapshot's buckets, calls store with each entry, and returns the first error.
 func (st State) each(store func(bucket string, key, value []byte) error) (err error) {
 	put := func(bucket string, key, value []byte) { err = cmp.Or(err, store(bucket, key, value)) }
 	encode := func(m proto.Message) []byte {

@@ -17,10 +17,11 @@ type Report struct {
 	Complete bool `json:"complete"`
 	// OtherMembers is set if the cluster had other members, which may have later writes.
 	OtherMembers bool `json:"other_members,omitempty"`
-	// BetterCopy names a member that is known to have acknowledged writes that the file lacks.
+	// BetterCopy names a member that is known to hold acknowledged writes that the file lacks.
 	BetterCopy string `json:"better_copy,omitempty"`
 
-	// The file holds From, whose log index was FromIndex, with the log applied up to Index.
+	// From names the starting point: the store, the snapshot or the empty state. It was at the log index FromIndex,
+	// and the log was applied to it up to Index.
 	From      string `json:"from"`
 	FromIndex uint64 `json:"from_index"`
 	Index     uint64 `json:"index"`

@@ -2,8 +2,8 @@
 // reports what is missing. It changes nothing in the directory.
 //
 // The store, each snapshot and the empty state are starting points, from which the log is applied as far as it is
-// intact. If an intact one reaches the end of the log, nothing is missing. Otherwise the intact blocks of the
-// damaged ones are tried too, and the state with the highest revision is saved.
+// intact. If the log can be applied to its end from an intact starting point, nothing is missing. Otherwise Save also
+// tries the intact blocks of the damaged starting points, and saves the state with the highest revision.
 //
 // Paths refer to the file system that the context carries; see package fsys.
 package salvage
@@ -89,7 +89,8 @@ type source struct {
 	name string
 }
 
-// findSources returns the sources. The intact ones come first, those that get furthest in the log before others.
+// findSources returns all sources, best first: intact ones before damaged ones, and then by how far the log can be
+// applied to them.
 func (s *saver) findSources(ctx context.Context) ([]source, error) {
 	var all []source
 	add := func(name, dir string, index uint64) error {

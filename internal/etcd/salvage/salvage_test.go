@@ -258,7 +258,7 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 				m.Stop()
 				image, files := m.Disk().Kill(), m.files("")
 				files = slices.DeleteFunc(files, func(name string) bool { return path.Base(name) == "LOCK" })
-				if killed { // package raftlog decides about a lost end
+				if killed { // the tests of package raftlog cover a lost end of the log
 					newest := slices.Max(m.files("log/*.log"))
 					files = slices.DeleteFunc(files, func(name string) bool { return name == newest })
 				}
@@ -266,7 +266,7 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 					for k, file := range files {
 						m.ReplaceDisk(image.Kill())
 						what := m.harm(file, kindsOfDamage[(i+k+round)%len(kindsOfDamage)])
-						// Only a table can be the only copy, because the store shares it with the snapshot.
+						// Every file has a second copy, except for a table that the store shares with the snapshot.
 						if started, _ := m.check(what); !started && !killed && !(snapshots && path.Ext(file) == ".sst") {
 							t.Errorf("%s: the member doesn't start", what)
 						}

@@ -20,7 +20,7 @@ const syncBytes = 32 << 20
 // exceeds its expected size, fileWriter fails before the disk is full.
 type fileWriter struct {
 	fs       fsys.FS
-	dir      string // that holds the file
+	dir      string // the directory of the file
 	file     fsys.File
 	expected int64 // number of further bytes for which the free space has been checked
 	unsynced int

@@ -7,8 +7,8 @@ import (
 	"github.com/musterhq/muster/internal/storage/fsys"
 )
 
-// For returns the file system for a store whose files are on fs. A file system in memory provides it
-// with a method Pebble. All others keep their files on the operating system's.
+// For returns the file system that Pebble must use for a store on fs. That is the result of fs's method Pebble, which
+// file systems in memory have, and otherwise the file system of the operating system.
 func For(fs fsys.FS) vfs.FS {
 	if memory, ok := fs.(interface{ Pebble() vfs.FS }); ok {
 		return paired{memory.Pebble(), fs}
@@ -16,7 +16,8 @@ func For(fs fsys.FS) vfs.FS {
 	return vfs.Default
 }
 
-// Files returns the argument of [For] that has led to store. If there is none, it returns [fsys.OS] and false.
+// Files is the inverse of [For]: it returns the file system in memory from which store was made. For any other store
+// it returns [fsys.OS] and false.
 func Files(store vfs.FS) (fs fsys.FS, ok bool) {
 	if p, ok := store.(paired); ok {
 		return p.files, true
@@ -24,7 +25,7 @@ func Files(store vfs.FS) (fs fsys.FS, ok bool) {
 	return fsys.OS, false
 }
 
-// paired is a file system for Pebble that knows its origin.
+// paired is a file system for Pebble, with the [fsys.FS] from which it was made.
 type paired struct {
 	vfs.FS
 	files fsys.FS

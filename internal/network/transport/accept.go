@@ -58,7 +58,7 @@ func (t *Transport) serve(c *conn) {
 	defer c.Close()
 	peer, err := t.greetDialler(c)
 	if err == nil {
-		if peer.Purpose != wire.ForControl { // any node may send a request, but only members get further
+		if peer.Purpose != wire.ForControl { // any node may send a control request; the rest is only for members
 			c.slot.Release()
 		}
 		switch peer.Purpose {

@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// Divergence is the evidence that a cluster has lost committed entries: the logs of its members,
-// sorted by ID. Members that have stopped for that reason merge each other's evidence, so that
-// all of them name the same log to keep.
+// Divergence is the evidence that a cluster has lost committed entries: the logs of its members, sorted by ID.
+// Members that have halted because of such a loss merge each other's evidence, so that all of them name the same log
+// to keep.
 type Divergence []MemberLog
 
 // MemberLog is the log of one member.
@@ -38,7 +38,8 @@ func (d Divergence) Merge(logs ...MemberLog) (_ Divergence, changed bool) {
 	return d, changed
 }
 
-// compareProgress orders summaries of one member's log by their age and their detail.
+// compareProgress orders two summaries of one member's log. The newer summary is greater, and then the one with more
+// spans.
 func compareProgress(a, b LogSummary) int {
 	return cmp.Or(cmp.Compare(a.Commit, b.Commit), compareEnds(a, b), cmp.Compare(len(a.Spans), len(b.Spans)))
 }

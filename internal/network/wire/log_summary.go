@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// LogSummary says which terms the entries of a member's log have, including entries that were
-// compacted. Members compare summaries to find out that one of them has lost committed entries.
+// LogSummary says which terms the entries of a member's log have, including entries that were compacted. Members
+// compare their summaries to detect that one of them has lost committed entries.
 type LogSummary struct {
 	Commit uint64     // highest index that is known to be committed
 	Spans  []TermSpan // ascending by index and by term; nothing is known about the indexes between them
@@ -25,7 +25,7 @@ type TermSpan struct {
 // MaxSpans is the number of terms that a [LogSummary] holds. The oldest are dropped.
 const MaxSpans = 128
 
-// IsZero reports whether s says nothing.
+// IsZero reports whether s describes no entries.
 func (s LogSummary) IsZero() bool { return len(s.Spans) == 0 }
 
 // Last returns the span with the last entry, or the zero span.
@@ -92,8 +92,8 @@ func (s LogSummary) Contradicts(o LogSummary) bool {
 	return s.secondLeaderAt(o) > 0 || s.Committed().DiffersAt(o.Committed()) > 0
 }
 
-// laterTermAt returns the lowest index at which s is known to have a later term than o, or 0.
-// Terms never decrease along a log, so an entry of o at a higher index shows that too.
+// laterTermAt returns the lowest index at which s is known to have a later term than o, or 0. Terms never decrease
+// along a log, so it is enough that o has an earlier term at that index or at a higher one.
 func (s LogSummary) laterTermAt(o LogSummary) uint64 {
 	rest := o.Spans
 	for _, x := range s.Spans {

@@ -13,10 +13,10 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 )
 
-// This file stops a cluster whose members have different committed entries, as after a disk was
-// put back to an older state. The replica finds that in raft's messages, and the member in the
-// Hello of each connection, before a snapshot can replace its log. A member that has the evidence
-// saves it, halts, and passes it on. Only an operator can continue, by re-forming the cluster.
+// This file stops a cluster whose members have different committed entries, as after a disk was put back to an older
+// state. The replica detects the difference in raft's messages. The member also detects it in the Hello of each
+// connection, before a snapshot can replace its log. A member that has the evidence saves it, halts, and passes it
+// on. The cluster stays halted until an operator re-forms it.
 
 // processID returns [replica.Config.Process] for this run.
 func (cfg *Config) processID() uint64 {
@@ -52,7 +52,8 @@ func (v *View) divergedFrom(peer wire.Hello) bool {
 
 // evidenceIn returns the logs in the peer's Hello that show a divergence, or nil.
 func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
-	// An unlisted peer counts if its own log differs: its addition may be among the lost entries.
+	// A peer that is not in the membership is believed only about its own log. It can't be ignored, because the entry
+	// that added it may be among the lost ones.
 	if reported := v.Lists(peer) && len(peer.Diverged) > 0; !reported && !v.differsFrom(peer) {
 		return nil
 	}
@@ -64,8 +65,8 @@ func (v *View) evidenceIn(peer wire.Hello) []wire.MemberLog {
 	return append(slices.Clip(peer.Diverged), own)
 }
 
-// divergedText returns the reason with which a peer is refused. It names the log to keep,
-// because a member of an earlier release shows nothing else.
+// divergedText returns the reason with which a peer is refused. It names the log to keep, because a member of an
+// earlier release shows the operator only this text.
 func (v *View) divergedText() string {
 	if !v.halted() {
 		return "its log has other committed entries than that of " + v.cfg.Self.Name + "; keep all data directories"
@@ -161,8 +162,8 @@ func (m *Member) whyDiverged() []event.Reason {
 	return []event.Reason{diagnose.About(keep.ID, keep.Addr, why)}
 }
 
-// SetStoredLog makes the View of a member that does not run show its log to peers, so that the
-// member gets no snapshot from a peer with other committed entries. disk.Log may be nil.
+// SetStoredLog adds the summary of the log on disk to the View of a member that is not running. Peers see the summary
+// in the Hello, so the member gets no snapshot from a peer with other committed entries. disk.Log may be nil.
 func (v *View) SetStoredLog(disk Disk) {
 	if disk.Log == nil {
 		return

@@ -17,11 +17,11 @@ import (
 
 const (
 	retentionInterval = time.Second      // between two checks of a delayed compaction
-	maxSilence        = 30 * time.Second // of a member that has got a snapshot; enough for a restart
-	maxStandstill     = 10 * time.Minute // of a member that installs a snapshot or repairs itself
+	maxSilence        = 30 * time.Second // how long a lagging member may be silent; enough for a restart
+	maxStandstill     = 10 * time.Minute // how long a lagging member may make no progress, as in a repair
 )
 
-// Surroundings is what the runtime knows beyond the member's own state.
+// Surroundings holds the facts from the runtime that decide whether a leader keeps its log for other members.
 type Surroundings struct {
 	Free, Total int64            // space for the data directory, in bytes; 0 if unknown
 	Repairing   []cluster.NodeID // members that take no part while they repair their data
@@ -35,8 +35,8 @@ type retention struct {
 	lagging   map[cluster.NodeID]*laggingMember
 }
 
-// laggingMember is a member that was sent a snapshot, repairs itself or has exceeded the limit of
-// the retention, and has not caught up since.
+// laggingMember is a member that has not caught up since it was sent a snapshot, began a repair, or fell further
+// behind than the log is kept.
 type laggingMember struct {
 	after    uint64 // see [replica.Follower]
 	advanced uint64 // tick at which after changed, or a snapshot was in transit
@@ -135,8 +135,8 @@ func (m *Member) catchesUp(f replica.Follower) bool {
 
 // exceedsLimit returns why the log can't be kept for f, or the zero Reason.
 //
-// If a snapshot is sent faster than the log grows, less than its size is logged meanwhile. The
-// limit allows as much again for its installation.
+// A member can catch up only if the snapshot is sent faster than the log grows. The entries that are written during
+// the transfer are then smaller than the snapshot. The limit allows the same amount again for the installation.
 func (m *Member) exceedsLimit(f replica.Follower, around Surroundings) event.Reason {
 	kept := m.logBytes(f.After, m.retention.due)
 	limit := max(2*m.snapshots.current.img.Size(), 4*m.cfg.SnapshotLogBytes)

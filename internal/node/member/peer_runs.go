@@ -20,7 +20,7 @@ type peerRuns struct {
 	saving bool
 	asking map[cluster.NodeID]bool // checkOldAddress is in progress for these members
 
-	log       wire.LogSummary // of the applied entries of this member, when their last term began
+	log       wire.LogSummary // this member's applied entries; updated when an entry of a new term is applied
 	savedTerm uint64          // the last term in the summary on disk
 
 	others []otherMember // members of other clusters with the same name, oldest first

@@ -39,9 +39,9 @@ type Recovered struct {
 	Doubt    raftlog.Doubt
 }
 
-// Reformed reports whether the cluster was re-formed with this member as its only
-// voter, and the member has written nothing since. A log that has lost its end to damage may
-// look the same, but the member doesn't lead with it until the cluster is re-formed again.
+// Reformed reports whether the cluster was re-formed with this member as its only voter, and the member has written
+// nothing since. A log that has lost its end to damage may look the same, but Reformed returns false for it: the
+// member can't lead until the cluster is re-formed again.
 func (r *Recovered) Reformed() bool {
 	reform := r.State.Reform
 	return reform != nil && r.Last == reform.Index && r.LastTerm == reform.Term && !r.Doubt.Damaged

@@ -11,9 +11,10 @@ import (
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
-// This file serves package salvage, which reads damaged data directories.
+// The functions in this file are for package salvage, which reads damaged data directories.
 
-// AppliedMeta describes a snapshot at the applied index. It returns nil if the node has applied nothing.
+// AppliedMeta returns the metadata that a snapshot at the applied index would have. It returns nil if the node has
+// applied nothing.
 func (m *Member) AppliedMeta() *snapshot.Meta {
 	applied, _ := m.Indexes()
 	if applied == 0 {
@@ -34,8 +35,8 @@ func MetPeers(docs StateStore) ([]cluster.NodeID, error) {
 	return slices.Collect(maps.Keys(doc.Met)), err
 }
 
-// StartOf returns the number of the start in which the given member has proposed the commands of an entry. It
-// returns 0 if the entry has none of its commands.
+// StartOf returns the number of the process start in which the member origin proposed the commands in e. It returns 0
+// if e has no command of that member.
 func StartOf(e *raftpb.Entry, origin cluster.NodeID) (start uint64) {
 	_ = EachCommand(e, func(id wire.RequestID, _ []byte) { // the applier reports an invalid entry
 		if id.Origin == origin {

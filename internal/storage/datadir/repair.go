@@ -60,7 +60,7 @@ func OpenDamaged(path string, fs fsys.FS) (*Dir, error) {
 		return nil, fmt.Errorf("%s is %w: it has no files of a node", path, ErrForeign)
 	}
 	d.lock, err = acquireLock(fs, path)
-	if errors.Is(err, syscall.EROFS) { // the system remounts a failing disk so; no node can run on it
+	if errors.Is(err, syscall.EROFS) { // the system remounts a failing disk read-only; no node can run on it
 		d.lock, err = io.NopCloser(nil), nil
 	}
 	if err != nil {
@@ -137,7 +137,8 @@ func (d *Dir) SetAside(p Part) error {
 	return nil
 }
 
-// SetFileAside durably moves the file at path into AsidePath, if the file exists. name is its path there.
+// SetFileAside durably moves the file at path to name, which is relative to AsidePath. It does nothing if the file is
+// missing.
 func (d *Dir) SetFileAside(path, name string) error {
 	if _, err := d.fs.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil

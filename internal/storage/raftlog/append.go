@@ -6,9 +6,8 @@ import (
 	"slices"
 )
 
-// Append stores the batches in order with one write, and syncs once if any of
-// them has Sync set. Readers see either all of the batches or none. A new term
-// or vote takes a second sync, of the summary.
+// Append stores the batches in order with one write, and syncs once if any of them has Sync set. Readers see either
+// all of the batches or none. A new term or vote also syncs the summary file.
 //
 // Append returns [ErrTooLarge], or another error, without changing the log if the batches
 // are too large or invalid: for example, if there is a gap before the first entry. A

@@ -79,14 +79,13 @@
 //
 // # The summary
 //
-// The file .summary holds what must outlive the end of the newest segment: the
-// term, the vote, the Doubt, and the sequence number of a synced record. It is
-// written after each sync of a segment. But a new sequence number alone is not
-// synced, so after a power failure that number may be old. Earlier releases ignore
-// the file.
+// The file .summary holds the facts that must survive damage to the end of the newest segment: the term, the vote,
+// the Doubt, and the sequence number of a synced record. It is written after each sync of a segment. But a new
+// sequence number alone is not synced, so after a power failure that number may be old. Earlier releases ignore the
+// file.
 //
-// It has two copies of 64 bytes, at the offsets 0 and 4096. The valid copy with the
-// higher count is the newer one. The copy that was synced last is never written.
+// It has two copies of 64 bytes, at the offsets 0 and 4096. The valid copy with the higher count is the newer one. A
+// write never goes to the copy that was synced last, so a crash can't destroy both.
 //
 //	+--------------+--------------+-----------------------------+
 //	| sum        4 | version    4 | count                     8 |

@@ -74,14 +74,14 @@ func (r *Remains) search(i uint64) (int, bool) {
 	return slices.BinarySearchFunc(r.slots, i, func(s slot, i uint64) int { return cmp.Compare(s.index, i) })
 }
 
-// DropMaybeReplaced counts uncommitted entries as lost if a later leader may have replaced them in a gap. It is
-// needed unless the log is that of an only member, whose entries are never replaced.
+// DropMaybeReplaced counts uncommitted entries as lost if a later leader may have replaced them in a gap. The caller
+// must call it unless the cluster has only one member, whose entries are never replaced.
 func (r *Remains) DropMaybeReplaced() {
 	r.slots = slices.DeleteFunc(r.slots, func(s slot) bool { return s.maybeReplaced })
 }
 
-// Reach returns the highest index up to which all entries after the given index are in the condition c, or in a
-// better one. If the next entry is not, the result is that index itself.
+// Reach returns the highest index i for which all entries in (after, i] are in the condition c or a better one. It
+// returns after if the next entry is in a worse condition.
 func (r *Remains) Reach(after uint64, c Condition) uint64 {
 	at, _ := r.search(after + 1)
 	for ; at < len(r.slots) && r.slots[at].index == after+1 && r.slots[at].condition >= c; at++ {

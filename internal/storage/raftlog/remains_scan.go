@@ -184,8 +184,8 @@ func (r *Remains) readRecord(seg *segment, off int64, payload []byte) error {
 }
 
 // readDamaged reads the entries of the damaged record from s.off to end, which have checksums of their own. It
-// reports whether it has accounted for each item. It never searches for an entry, because a user's data may
-// contain one.
+// reports whether it could identify every item of the record. It never scans for the start of an entry, because a
+// user's data may look like one.
 func (r *Remains) readDamaged(s *scanner, end int64) (whole bool) {
 	if end-s.off < recordHead {
 		return false
@@ -244,7 +244,7 @@ func (r *Remains) truncate(last, term uint64) {
 		at, _ := r.search(last + 1)
 		r.slots = r.slots[:at]
 	}
-	// A gap can have replaced the entries before it only if the leader has changed.
+	// The entries that were lost in a gap can have replaced earlier ones only if the leader has changed.
 	if n := len(r.slots); r.OpenEnd && n > 0 && r.slots[n-1].term != term {
 		for i := n - 1; i >= 0 && r.slots[i].index > r.Hard.GetCommit(); i-- {
 			r.slots[i].maybeReplaced = true

@@ -11,8 +11,9 @@ import (
 )
 
 // Rewrite durably replaces the log by one that begins after mark, and has the entries up to last, which must be
-// intact. The new log is one segment with the given number, which must be above r.Segment. The segment gets its
-// name when it is complete, so a crash leaves either log. The next Open deletes the [SegmentsBefore] it.
+// intact. The new log is one segment with the given number, which must be above r.Segment. The segment gets its name
+// when it is complete, so a crash leaves either the old log or the new one. The next Open deletes the older segments;
+// see [SegmentsBefore].
 func (r *Remains) Rewrite(number uint32, mark Mark, last uint64, hard *raftpb.HardState) error {
 	if r.Reach(mark.Index, Intact) < last || number <= r.Segment {
 		return fmt.Errorf("rewrite raft log: entries %d to %d can't be copied to segment %d", mark.Index+1, last, number)

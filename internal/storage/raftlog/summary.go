@@ -105,7 +105,8 @@ func (l *Log) readSummary() (newest summary, err error) {
 // createSummary durably replaces the summary file. It must precede the new segment with which Open
 // discards the end of the log: afterwards only the summary shows that entries may be missing.
 func (l *Log) createSummary() error {
-	// What Open has read from the segments may not be synced before the new segment exists.
+	// Keep the saved term and vote. Those that Open has read from the segments may not be durable until the new
+	// segment exists.
 	s := summary{term: l.summary.saved.term, vote: l.summary.saved.vote, doubt: l.doubt}
 	b := make([]byte, summaryStride+summarySize)
 	s.encode(b[:summarySize], 1)

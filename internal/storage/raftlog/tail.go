@@ -143,8 +143,8 @@ func (p span) correct(sum uint32) bool {
 	for i, v := range castagnoli {
 		byTopByte[v>>24] = byte(i)
 	}
-	// A CRC is linear: the difference of two sums is the sum of the difference of their data. So
-	// computing it backwards leads to a value of one byte at the place of a single wrong byte.
+	// A CRC is linear: the XOR of two checksums is the CRC of the XOR of their data. So run the CRC backwards from
+	// that difference. If only one byte is wrong, the state fits into one byte at its position.
 	diff := checksum(p.b) ^ sum
 	for at := len(p.b) - 1; at >= 0; at-- {
 		i := byTopByte[diff>>24]

@@ -16,10 +16,11 @@ import (
 )
 
 // A damaged directory is not repaired here, because that may need the state machine. ForceNew only stores its
-// decision. The member's next start repairs the damage as an only member does, and then writes the entry.
+// decision. The member's next start repairs the damage as an only member does, and then writes the log entry that
+// re-forms the cluster.
 
-// openDamaged opens a directory for which openIntact has returned cause. It returns cause with advice, unless the
-// intact files say who the member is, where its log ends, and who the other members are.
+// openDamaged opens a directory for which openIntact has failed with the error cause. It returns cause with advice,
+// unless the intact files say who the member is, where its log ends, and who the other members are.
 func openDamaged(path string, opt Options, cause error) (*stopped, error) {
 	dir, err := datadir.OpenDamaged(path, opt.FS)
 	if err != nil {

@@ -236,7 +236,7 @@ func (r *Report) NeedsOutdated() bool {
 	return r.Unfit == outdated || r.Unfit == rolledBack || r.Unfit == diverged
 }
 
-// LacksWrites reports whether another member is known to have acknowledged writes that this one lacks.
+// LacksWrites reports whether this member is known to lack acknowledged writes that another member has.
 func (r *Report) LacksWrites() bool { return r.Unfit == diverged }
 
 // unfit returns why the cluster can't be re-formed around the member, or "".

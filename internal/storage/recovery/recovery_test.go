@@ -374,8 +374,8 @@ func TestForceNewOutdatedRightAfterForceNew(t *testing.T) {
 	}
 }
 
-// A member whose log is damaged at its end doesn't lead. If that damage has taken all that it wrote after a
-// ForceNew, another ForceNew must not take itself for a repetition of the first.
+// A member whose log is damaged at its end doesn't lead. If the damage has destroyed all entries after a ForceNew, a
+// second ForceNew must re-form the cluster again, and not report that this was done before.
 func TestForceNewEndsADoubtAfterAnEarlierForceNew(t *testing.T) {
 	fs, _ := lay(t, []entry{{term: 1}}, 2)
 	first, err := ForceNew(path, Options{FS: fs})

@@ -34,15 +34,15 @@ func (r *Remains) baseFor(index uint64) (base snapshot.Meta, ok bool) {
 	return base, ok
 }
 
-// MetaAt describes a snapshot at an index. exact is false if a lost entry may have changed the membership. The
-// result is then for the last index before that entry, or zero.
+// MetaAt returns the metadata that a snapshot at the given index would have. exact is false if a lost entry may have
+// changed the membership. The result is then for the last index before that entry, or zero.
 func (r *Remains) MetaAt(index uint64) (meta snapshot.Meta, exact bool, err error) {
 	base, ok := r.baseFor(index)
 	last := min(index, r.Log.Reach(base.Index, raftlog.DataLost))
 	if !ok || last == base.Index {
 		return base, ok && last == index, nil
 	}
-	// Replay needs a member, but the membership is the same for each.
+	// Replay needs the ID of a member. Any will do, because the result is the same for all.
 	out, err := replica.Replay(cluster.Member{ID: base.Membership.Members[0].ID}, logPart{r.Log, base, last}, &raftpb.Snapshot{
 		Data:     replica.EncodeMembership(base.Membership),
 		Metadata: &raftpb.SnapshotMetadata{Index: &base.Index, Term: &base.Term, ConfState: base.ConfState},

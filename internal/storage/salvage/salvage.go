@@ -47,7 +47,8 @@ type Remains struct {
 	Joint      bool // the log ends in a joint configuration
 	Exact      bool
 
-	// Alone is set if nothing indicates another member, or if an operator has given up all others.
+	// Alone is set if nothing indicates another member, or if an operator has re-formed the cluster around this
+	// member.
 	Alone bool
 
 	dir    *datadir.Dir
@@ -147,7 +148,8 @@ func (r *Remains) findMembers() error {
 		}
 	}
 	r.Alone = r.Alone || r.Reforming()
-	// A restored node that has never run must still found its cluster with the others, as its state said.
+	// Derive a lost state from the membership, but not for a restored node that has never run. That node still has to
+	// found its cluster with the others, which only its state recorded.
 	if r.StateErr != nil && r.Exact && r.HardState().GetTerm() > member.GenesisTerm {
 		r.State = member.JoinedState(new(r.Membership.Clone()))
 		r.State.Begun, r.State.ApprovalByDefault = true, true
@@ -185,8 +187,8 @@ func (r *Remains) LastTerm() uint64 {
 	return r.Log.Term(r.Last)
 }
 
-// Self returns the member whose directory this is, for the case that its identity is lost. ok is false if that
-// can't be told.
+// Self returns the member to which the directory belongs, without using the identity file. ok is false if the other
+// files don't show it.
 func (r *Remains) Self() (self cluster.Member, ok bool) {
 	switch {
 	case r.Reforming():

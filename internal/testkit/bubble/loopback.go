@@ -14,9 +14,9 @@ import (
 
 // Loopback is like [Run], but also replaces 127.0.0.1 by a network in memory. Files stay real.
 //
-// The context of the t that test gets carries that network, for the client ports of servers and for
-// commands. The other functions in this file use it too. For any other t they use the system's network, so
-// that tests with real sockets can share their helpers.
+// test gets a t whose context carries that network, so the client ports of servers and commands use it. So do the
+// other functions in this file. With any other t they use the system's network, so that tests with real sockets can
+// share the same helpers.
 func Loopback(t *testing.T, test func(t testing.TB)) {
 	t.Helper()
 	Run(t, func(t *testing.T) { test(onNetwork{t, transport.NewMemory().Node("127.0.0.1")}) })

@@ -18,7 +18,8 @@ type TB interface {
 
 var errFalse = errors.New("it is not so")
 
-// True calls ok until it returns true, and fails the test after [Timeout]. what continues "waiting until".
+// True calls ok until it returns true, and fails the test after [Timeout]. what describes the condition, and follows
+// "timed out waiting until" in the message.
 func True(t TB, what string, ok func() bool) {
 	t.Helper()
 	NoError(t, what, func() error {

@@ -83,7 +83,7 @@ func (w *World) damageAfter(index uint64, f Fault, until instant) {
 	}
 }
 
-// mayDamage reports whether each committed entry has a copy that remains if one log is damaged.
+// mayDamage reports whether a copy of each committed entry would remain if one log were damaged.
 func (w *World) mayDamage() bool {
 	return w.checker.latestAt > 0 && !w.checker.hadSingleVoter && len(w.ops.lost()) == 0 &&
 		!slices.ContainsFunc(w.nodes, func(n *node) bool { return n.twin != nil || n.lacksEntries() })

@@ -146,7 +146,7 @@ func TestDamagedVoterElectsALeaderWithTheWrite(t *testing.T) {
 	}
 }
 
-// Without this, the member's vote would be doubtful when its leader fails, however much later that is.
+// If the doubt lasted, the member's vote would be doubtful when its leader fails, however much later that is.
 func TestDoubtEndsUnderTheSameLeader(t *testing.T) {
 	s := newScene(t, 1, 3).formed()
 	leader, term := s.leader().node, s.checker.term

@@ -178,7 +178,7 @@ func (t *leaseKeeper) leadership() lessor.Leadership {
 }
 
 // outlook returns what a lease will be. The simulated store previews no commands, and a replaced leader's commands
-// are forwarded. So it is certain only if the leases are taken over, and all that is committed is applied.
+// are forwarded. So the outlook is certain only if the leases are taken over, and all that is committed is applied.
 func (t *leaseKeeper) outlook(id int64) kv.LeaseOutlook {
 	if term, _ := t.leads(); t.l.Term() != term || t.p.progress.applied < t.p.progress.committed {
 		return kv.LeaseOutlook{}

@@ -43,7 +43,7 @@ func isFullChunk(b []byte) bool {
 	return end <= len(b) && checksum(b[typeOffset:end]) == binary.LittleEndian.Uint32(b)
 }
 
-// openChecked opens a file for reading. If the file is a table, damage in it stops the engine e, which may be nil.
+// openChecked opens a file for reading. If the file is a table, damage in it stops the engine e, unless e is nil.
 func openChecked(disk vfs.FS, name string, e *Engine, opts ...vfs.OpenOption) (vfs.File, error) {
 	if e != nil && isTable(name) {
 		e.pauseRetry()

@@ -58,7 +58,7 @@ func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 		fs.e.waitToRetry()
 	}
 	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
-	if compaction && fs.PathBase(fs.dir) != SnapshotDB { // no log shares the disk with a restore
+	if compaction && fs.PathBase(fs.dir) != SnapshotDB { // a restore need not leave room for a log
 		f.unchecked = new(0)
 	}
 	err := f.retry(func() (err error) {
@@ -113,7 +113,8 @@ func (e *Engine) RetryNow() { e.retryAt.Store(0) }
 // spaceCheckBytes is how much a compaction writes between two checks of the free space.
 const spaceCheckBytes = 128 << 10
 
-// errNoRoomToCompact never stops the store, not even while it is opened: the disk still has room for other writes.
+// errNoRoomToCompact ends a compaction that would fill the disk. It never stops the store, not even while it is
+// opened: the disk still has room for other writes.
 var errNoRoomToCompact = fmt.Errorf("%w for a compaction", syscall.ENOSPC)
 
 // leaveRoom returns an error if a compaction that writes n more bytes would take the last space of the disk. The log

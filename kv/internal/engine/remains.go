@@ -92,8 +92,8 @@ func (e *Engine) VerifyStopped(path string, pace func(n int) error) (*State, err
 	return e.snapshotState(path)
 }
 
-// CopyStopped makes the empty directory dir that of a store with a copy of the database at path. Tables are
-// hard-linked if possible. If path is "", the store is empty. Its database is [FirstDB].
+// CopyStopped creates a store in the empty directory dir. Its database is named [FirstDB], and is a copy of the
+// database at path, or empty if path is "". Tables are hard-linked if possible.
 func (e *Engine) CopyStopped(path, dir string) error {
 	target := Engine{Options: e.Options, Dir: dir}
 	db := target.Path(FirstDB)
@@ -120,8 +120,8 @@ func (e *Engine) CopyStopped(path, dir string) error {
 	return nil
 }
 
-// ReadError returns an error from reading the file at path as a statemachine.ErrDamaged, unless the operating
-// system has refused the read for another reason.
+// ReadError wraps an error from reading the file at path in statemachine.ErrDamaged, unless the operating system has
+// refused the read for another reason than damage.
 func ReadError(path string, err error) error { return readError(path, err) }
 
 // HasCompleteIndex reports whether each version in db has an entry in the index.

@@ -1,7 +1,8 @@
 // Package salvage copies what is intact in a damaged database to a new one, and finds out what is missing.
 //
 // Pebble fails a whole read at a damaged block, so the tables are merged here, block by block. The index of a table
-// gives the range of keys that a lost block had. The event log and the index of the store name the versions in it.
+// gives the range of keys that a lost block had. The store's event log and its index of keys list the versions that
+// were in that range.
 package salvage
 
 import (
@@ -81,7 +82,7 @@ func (s *salvager) lose(keys span, cause error) {
 	s.lost, s.damage = append(s.lost, keys), append(s.damage, cause)
 }
 
-// lostIn reports whether a record between lower and upper, which are no keys themselves, may be lost.
+// lostIn reports whether a record between lower and upper may be lost. Both bounds are exclusive.
 func (s *salvager) lostIn(lower, upper []byte) bool {
 	return slices.ContainsFunc(s.lost, func(l span) bool {
 		return bytes.Compare(l.from, upper) < 0 && bytes.Compare(lower, l.to) < 0
@@ -98,7 +99,8 @@ func (s *salvager) set(key, value []byte) error {
 	return s.flush()
 }
 
-// flush writes the batch. On a full disk it fails, where further writes would wait for ever.
+// flush writes the batch and flushes the database. On a full disk the flush fails, whereas further writes would wait
+// for ever.
 func (s *salvager) flush() error {
 	defer s.batch.Reset()
 	return cmp.Or(s.to.DB.Apply(s.batch, pebble.NoSync), s.engine.Flush(s.to))
@@ -133,7 +135,8 @@ func (s *salvager) finish(applied uint64, newest int64) (loss Loss, err error) {
 	loss.Users = s.lostIn(mvcc.AuthKey(0, ""), mvcc.AuthKey(0xff, ""))
 	if stale || s.history || len(loss.Ranges) > 0 { // a watch must not skip a change without an error
 		st.Compacted, loss.HistoryBefore = st.Current, st.Current
-		// For the event of a lost version, the purge would delete the older version that the key has kept.
+		// Delete the events. Otherwise the purge would find the event of a lost version, and delete the older version
+		// that the key has kept in its place.
 		lower, upper := mvcc.EventBounds(mvcc.Revision{})
 		if err := s.to.DB.DeleteRange(lower, upper, pebble.NoSync); err != nil {
 			return loss, err

@@ -2,12 +2,13 @@ package budget
 
 import "slices"
 
-// The waiter whose turn it is may need much more than is free, and may wait long for a slow client. Later
-// requests that fit overtake it meanwhile. It would starve if they could do so for ever. So they use its share only
-// while it would not fit even without them. After that it waits just for the overtakers that it has already.
+// The first waiter of a share may need much more than is free, and may wait long for a slow client. Meanwhile later
+// requests that fit overtake it. If they could do so for ever, the first waiter would starve. So they may use its
+// share only while the earlier reservations alone keep it from fitting. From then on it waits only for the requests
+// that have already overtaken it.
 
-// place gives r, whose turn it is, room in its own share or in that of large responses. It reports whether there
-// was room.
+// place reserves room for r, which is first in its queue, in its own share or in that of large responses. It reports
+// whether there was room.
 func (b *Budget) place(r *Reservation, own *share) bool {
 	switch {
 	case own.used == 0 || own.hasRoom(r.bytes):
@@ -35,7 +36,7 @@ func (s *share) waitsForEarlier(first *waiter) bool {
 	return earlier > 0 && earlier+first.wants.bytes > s.size
 }
 
-// overtake is like place for a reservation whose turn it is not.
+// overtake is like place for a reservation that is not first in its queue.
 func (b *Budget) overtake(r *Reservation, own *share) bool {
 	s := b.roomOutOfTurn(r.bytes, own)
 	if s != nil {
@@ -44,7 +45,7 @@ func (b *Budget) overtake(r *Reservation, own *share) bool {
 	return s != nil
 }
 
-// roomOutOfTurn returns a share that can give n bytes to a request whose turn it is not, or nil.
+// roomOutOfTurn returns a share that can give n bytes to a request that is not first in its queue, or nil.
 func (b *Budget) roomOutOfTurn(n int64, own *share) *share {
 	for _, s := range []*share{own, &b.large} {
 		if s.hasRoomOutOfTurn(n) {

@@ -69,8 +69,8 @@ func (b *Budget) takeStalled(now time.Time) map[Conn]*usage {
 	return stalled
 }
 
-// Holder returns the address of the client that holds the most of the memory for which requests wait, and how many
-// bytes that are. The address is empty for a client inside this process.
+// Holder returns the address of the client that holds the most of the memory for which requests wait, and the number
+// of those bytes. The address is empty for a client inside this process.
 func (b *Budget) Holder() (addr string, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -84,7 +84,7 @@ func (b *Budget) largestHolder() *usage {
 	for r := range b.held {
 		first := r.share.queue.first()
 		if first == nil || r.overtook == first && r.share.waitsForEarlier(first) {
-			continue // nobody would go on if r were released
+			continue // releasing r would admit no waiter
 		}
 		req := r.account.request
 		host, _, _ := net.SplitHostPort(req.Addr) // empty for a Unix socket

@@ -7,9 +7,9 @@
 //
 //   - A request that waits holds no reservation that only it can release, so there is no
 //     deadlock. The transport releases the messages that it has queued.
-//   - Connections take turns. Requests that fit overtake the one whose turn it is, but take
-//     its room only while it waits for earlier ones anyway. So neither a large request nor a
-//     client with few requests starves.
+//   - Connections take turns. A request that fits overtakes the first waiter, but uses the same share only while
+//     earlier responses keep that waiter from fitting anyway. So neither a large request nor a client with few
+//     requests starves.
 //   - Large responses, medium ones and watches have separate shares of the budget. The
 //     latter two may also use the share of large responses on the same terms.
 //   - A response that is larger than its share is admitted when the share is unused.

@@ -12,7 +12,7 @@ type waiter struct {
 	admitted chan struct{} // closed when the request may go on
 	wants    *Reservation  // nil in the queue of Slots
 
-	overtaken int64 // bytes of its share that are held by reservations that were made during its turn
+	overtaken int64 // bytes of its share that are held by the requests that have overtaken it
 
 	line  *line
 	place *list.Element // in line.waiters; nil after the waiter has left the queue

@@ -85,8 +85,8 @@ func (l *largeMessage) buffers(ctx context.Context) mem.BufferSlice {
 	return out
 }
 
-// streamContext returns a context that ends when the stream of a handler's context is reset or finished, whichever
-// contexts the interceptors have derived from it.
+// streamContext returns the context of the gRPC stream to which a handler's context belongs. Unlike the contexts that
+// interceptors derive from it, it ends only when the stream is reset or finished.
 func streamContext(ctx context.Context) context.Context {
 	if stream, ok := grpc.ServerTransportStreamFromContext(ctx).(interface{ Context() context.Context }); ok {
 		return stream.Context()

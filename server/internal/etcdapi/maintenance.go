@@ -76,7 +76,7 @@ func (s *maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb
 // because the store frees space in the background. If the quota is exceeded or the disk is short of space,
 // it reclaims space before it returns, as operators expect.
 func (s *maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	if s.cfg.Reserve != nil { // first, because the quota may need the room
+	if s.cfg.Reserve != nil { // first, because reclaiming for the quota needs disk space
 		if err := s.cfg.Reserve.Reclaim(ctx); err != nil {
 			return nil, s.toGRPC(err)
 		}

@@ -24,8 +24,8 @@ const (
 	maxSnapshots = 4
 	// defaultSnapshotTimeout is how long a client may take to receive one message.
 	defaultSnapshotTimeout = 5 * time.Minute
-	// noSpaceSpeedup divides that time while the alarm NOSPACE is raised. A snapshot that is being sent keeps
-	// compacted history on the disk.
+	// The timeout is divided by noSpaceSpeedup while the alarm NOSPACE is raised, because a snapshot that is being
+	// sent keeps compacted history on the disk.
 	noSpaceSpeedup = 10
 )
 

@@ -161,7 +161,7 @@ func (s *session) keys(key, end []byte) (*pb.RangeResponse, error) {
 	return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: key, RangeEnd: end})
 }
 
-// await waits until is returns true or an error, and returns that error.
+// await polls a condition until it returns true or an error, and returns that error.
 func await(timeout time.Duration, is func() (bool, error)) error {
 	var failure error
 	err := eventually.Within(timeout, func() error {

@@ -45,8 +45,8 @@ func (r *Reserve) Reclaim(ctx context.Context) error {
 	return err
 }
 
-// awaitStuck returns an error when ctx ends, or when a write has waited for stuckWait although the cluster goes on.
-// The member can't apply the compaction then.
+// awaitStuck returns an error when ctx ends, or when a write has waited for space for stuckWait while the other
+// members go on. This member then can't apply the compaction that would free space.
 func (r *Reserve) awaitStuck(ctx context.Context) error {
 	for moved := time.Now(); time.Since(moved) < stuckWait; {
 		if err := wait.Sleep(ctx, releasePause); err != nil {
@@ -148,7 +148,8 @@ func (r *Reserve) reclaim(ctx context.Context) {
 	r.checks.wake()
 }
 
-// snapshot replaces the node's snapshot, which keeps tables on disk that the store has deleted.
+// snapshot takes a new snapshot. That frees the tables that the store has deleted, but to which the old snapshot
+// still has hard links.
 func (r *Reserve) snapshot(ctx context.Context) {
 	defer r.snapshotRewrites.Store(r.m.Store.Files().Rewrites)
 	// A new snapshot needs a new index. This command changes nothing.

@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	// releasePause is the time between two releases. A waiting write is repeated sooner.
+	// releasePause is the minimum time between two releases of ballast. A write that waits for space is retried more
+	// often than that, so it can use one part before the next is released.
 	releasePause = 250 * time.Millisecond
 	// growDelay is how long after a release the ballast may grow again, unless there is plenty of room.
 	growDelay = 5 * time.Second
-	// reloadInterval is the time after which files of the ballast that somebody has deleted are noticed.
+	// reloadInterval is how often the ballast's directory is read again, to notice files that somebody has deleted.
 	reloadInterval = time.Minute
 )
 
@@ -66,8 +67,8 @@ func (r *Reserve) nextPart() (part amount) {
 	target := s.ballastTarget()
 	var keep amount
 	if !r.state.Load().refuses && len(r.m.Node.Status().Members) > 1 {
-		// The cluster goes on writing, and would soon use up everything. One half lets the requests in flight
-		// finish. The other half is kept for a restart or a compaction.
+		// The cluster goes on writing, and would soon use up all released space. So release only half of the ballast,
+		// which lets the requests in flight finish. Keep the other half for a restart or a compaction.
 		keep = amount{target.bytes / 2, target.inodes / 2}
 	}
 	if s.total.inodes > 0 && s.free.inodes < marginInodes && have.inodes > keep.inodes {
@@ -79,9 +80,9 @@ func (r *Reserve) nextPart() (part amount) {
 	return part
 }
 
-// AwaitRoom is called after the node has refused a command because its disk is full. It reports whether the command
-// should be proposed again: the write that waits may not have been repeated yet, or ballast was released. first is
-// the time of the first attempt.
+// AwaitRoom is called after the node has refused a command because its disk is full. It pauses briefly, and reports
+// whether the command should be proposed again. That is so if ballast was just released, or if the write that waits
+// for space may not have been retried yet. first is the time of the command's first attempt.
 func (r *Reserve) AwaitRoom(ctx context.Context, first time.Time) bool {
 	if r == nil || r.adjustments.await(ctx) != nil {
 		return false

@@ -1,9 +1,9 @@
 // Package reserve keeps enough space and inodes on a member's disk to delete keys, to compact, and to free the
 // space of the compacted history.
 //
-// A member with less than this reserve is short of space. It then asks the other voters. If those with room are a
-// quorum, the cluster goes on. Otherwise the member raises the alarm NOSPACE, which refuses puts as in etcd. It clears
-// that alarm when there is room again.
+// A member with less than this reserve is short of space. It then asks the other voters whether they have room. If a
+// quorum of them has, the cluster goes on taking puts. Otherwise the member raises the alarm NOSPACE, which refuses
+// puts as in etcd. The member clears that alarm when there is room again.
 //
 // Other programs can take free space at any time. So a part of the reserve is held in files, the ballast. Messages and
 // the manual call them reserve files.
@@ -176,7 +176,7 @@ func (r *Reserve) awaitCheck(ctx context.Context) error {
 	return r.checks.await(ctx)
 }
 
-// take counts a request as in flight, unless the allowance of st is used up.
+// take counts a request as in flight. It returns false instead if the allowance of st is used up.
 func (r *Reserve) take(st *state, cost int64) bool {
 	before := r.inFlight.Add(cost) - cost
 	if !st.undecided && before+r.m.Store.Written()-st.written < st.allowance() {
@@ -189,7 +189,8 @@ func (r *Reserve) take(st *state, cost int64) bool {
 // Done ends a request that was admitted.
 func (r *Reserve) Done(cost int64) { r.inFlight.Add(-cost) }
 
-// Applied must be called when the store has applied commands, which other members may have admitted. It does not block.
+// Applied requests a measurement if the store has written much since the last one. It must be called after the store
+// has applied commands, because puts through other members don't pass this member's Admit. It does not block.
 func (r *Reserve) Applied() {
 	if r == nil {
 		return
@@ -278,7 +279,8 @@ func (r *Reserve) check(ctx context.Context) {
 	} else {
 		clear(r.silent)
 	}
-	// An operator may disarm the alarm as soon as one member is defragmented. Meanwhile a few puts do no harm here.
+	// An operator may disarm the alarm as soon as one member is defragmented. A member that is still reclaiming space
+	// therefore accepts a few puts, and doesn't raise the alarm again at once.
 	reclaim := r.reclaimed.Load()
 	soonFreed := reclaim.running && st.written-reclaim.written < st.margin().bytes/2 && !last.nearlyFull()
 	st.refuses = st.short() && !st.spared && !soonFreed

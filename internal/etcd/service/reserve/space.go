@@ -76,8 +76,9 @@ func (s space) fluctuation() amount { return amount{3 * s.margin().bytes, margin
 // plentiful reports whether the headroom exceeds its fluctuation.
 func (s space) plentiful() bool { return !s.less(s.headroom(), s.fluctuation()) }
 
-// recoveredFrom reports whether a shortage is over, during which the headroom fell to lowest. A resource that was short
-// must have gained more than its fluctuation, or the alarm would come and go while nobody has freed anything.
+// recoveredFrom reports whether a shortage is over. lowest is the least headroom during the shortage. A resource that
+// was short must have gained more than its fluctuation, or the alarm would come and go while nobody has freed
+// anything.
 func (s space) recoveredFrom(lowest amount) bool {
 	var want amount
 	margin, fluctuation := s.margin(), s.fluctuation()
@@ -96,8 +97,8 @@ func (s space) short() bool { return s.less(s.headroom(), amount{}) }
 // nearlyFull reports whether writes will soon have to wait.
 func (s space) nearlyFull() bool { return s.short() && s.less(s.free, s.margin()) }
 
-// allowance returns how many bytes may be put before the next measurement. A byte takes space in the log, in the
-// store, in the snapshot and in the reserve.
+// allowance returns how many bytes may be put before the next measurement. That is only a fraction of the headroom,
+// because each byte takes space in the log, in the store, in the snapshot and in the reserve.
 func (s space) allowance() int64 {
 	if s.total.bytes == 0 {
 		return 1 << 30

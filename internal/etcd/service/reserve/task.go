@@ -11,7 +11,7 @@ import (
 // task is a function that one goroutine runs repeatedly. Other goroutines can request a run, and wait for it.
 type task struct {
 	run      func(context.Context)
-	interval time.Duration // between two runs that nobody has requested; 0: there are none
+	interval time.Duration // between periodic runs; 0: the task runs only on request
 	pause    time.Duration // minimum time between two runs
 	woken    chan struct{}
 
