@@ -19,8 +19,11 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/etcd/archive"
 	"github.com/musterhq/muster/internal/etcd/service/backups"
+	"github.com/musterhq/muster/internal/etcd/target"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/servertest"
 	"github.com/musterhq/muster/server"
 )
 
@@ -232,6 +235,42 @@ func TestFileThatIsPutBackEndsTheReport(t *testing.T) {
 			t.Error(job.Error)
 		}
 		c.awaitOK()
+	})
+}
+
+// `muster backup verify` fails if a backup is overdue, and must not be the cause of that itself.
+func TestLongVerificationLeavesNoBackupOverdue(t *testing.T) {
+	t.Parallel()
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, nil)[0]
+		client := backups.Client{Admin: h.Admin()}
+		await := func(what string, ok func(backups.Status) bool) (st backups.Status) {
+			eventually.True(t, what, func() bool {
+				st, _ = client.Status(t.Context())
+				return ok(st)
+			})
+			return st
+		}
+		settings := backups.Settings{Config: target.Config{Location: servertest.SharedDir + "/backups"}, Every: "1h"}
+		if _, err := client.Set(t.Context(), settings); err != nil {
+			t.Fatal(err)
+		}
+		await("there is a backup", func(st backups.Status) bool { return st.OK })
+		h.SetApplyDelay(time.Second) // each step of the uploader is visible
+		h.SetDiskHook(func(op crashfs.Op) error {
+			if strings.Contains(fmt.Sprint(op), "tmp") { // the restore has begun
+				h.SetClockOffset(3 * time.Hour)
+			}
+			return nil
+		})
+		n, err := client.Verify(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		st := await("the job ends", func(st backups.Status) bool { return st.VerifyJob.Done >= n })
+		if !st.OK || st.VerifyJob.Error != "" || time.Until(st.LastFull.Time) < 2*time.Hour {
+			t.Errorf("the status is %+v, with the full backup %+v", st, st.LastFull)
+		}
 	})
 }
 

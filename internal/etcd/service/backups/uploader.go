@@ -88,10 +88,7 @@ func (u *uploader) maintain(ctx context.Context) {
 		switch {
 		case st.Epoch != u.epoch:
 		case st.Uploaded != nil && verifyRetry.over():
-			verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *st.Uploaded) }
-			if errors.Is(u.attempt(ctx, taskVerify, &verifyRetry, verify), archive.ErrDamaged) {
-				fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
-			}
+			u.verifyIfUploaded(ctx, &fullRetry, &verifyRetry)
 		case st.Verified != nil && st.Verified.Name != expiredFor && st.Uploaded == nil && expireRetry.over():
 			expire := func(ctx context.Context) error { return u.expire(ctx, st.Verified) }
 			if u.attempt(ctx, taskExpire, &expireRetry, expire) == nil {
@@ -103,11 +100,32 @@ func (u *uploader) maintain(ctx context.Context) {
 				return err
 			})
 		case st.VerifyJob.pending() && st.endsGap(st.Verified) && !st.FullDue:
-			u.verifyOnRequest(ctx, st)
+			u.verifyOnRequest(ctx, st, func() { u.takeDelayedFull(ctx, &fullRetry, &verifyRetry) })
 		case !st.nextFull(u.policy.every, wall).After(wall) && fullRetry.over():
 			_ = u.attempt(ctx, taskFull, &fullRetry, u.takeFull)
 		}
 		u.work.Store(nil)
+	}
+}
+
+// takeDelayedFull takes and verifies a full backup if one is due and may be attempted.
+func (u *uploader) takeDelayedFull(ctx context.Context, fullRetry, verifyRetry *backoff) {
+	st, wall := u.current(), u.Clock.Now()
+	if st.nextFull(u.policy.every, wall).After(wall) || !fullRetry.over() || u.attempt(ctx, taskFull, fullRetry, u.takeFull) != nil {
+		return
+	}
+	u.verifyIfUploaded(ctx, fullRetry, verifyRetry)
+}
+
+// verifyIfUploaded verifies the full backup that was uploaded last, if that is still to be done.
+func (u *uploader) verifyIfUploaded(ctx context.Context, fullRetry, verifyRetry *backoff) {
+	f := u.current().Uploaded
+	if f == nil {
+		return
+	}
+	verify := func(ctx context.Context) error { return u.verifyUploaded(ctx, *f) }
+	if errors.Is(u.attempt(ctx, taskVerify, verifyRetry, verify), archive.ErrDamaged) {
+		fullRetry.until = verifyRetry.until // the target may damage every file, so the next backup waits too
 	}
 }
 

@@ -102,7 +102,10 @@ func (u *uploader) restoreAndCompare(ctx context.Context, s *archive.Series, at 
 }
 
 // verifyOnRequest runs the job of `muster backup verify` for all requests in st.
-func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
+//
+// No full backup is taken meanwhile, and the command fails if one is overdue. So a successful job calls takeDelayed
+// before it ends.
+func (u *uploader) verifyOnRequest(ctx context.Context, st *state, takeDelayed func()) {
 	var result string
 	_, err := u.scrub(ctx, true)
 	scrubbed := err == nil
@@ -110,6 +113,9 @@ func (u *uploader) verifyOnRequest(ctx context.Context, st *state) {
 		result, err = u.verifyNewest(ctx, st.Verified)
 		result = fmt.Sprintf("%s has read every file back (%d in all) and compared it with its checksum. %s",
 			u.self.Name, len(u.files), result)
+	}
+	if err == nil && u.current().openDamage() == nil {
+		takeDelayed()
 	}
 	if ctx.Err() != nil || errors.Is(err, errReplaced) {
 		return // the next uploader runs the job
