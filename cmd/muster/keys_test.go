@@ -222,6 +222,26 @@ func TestOnlyARefusedWriteGoesToTheNextEndpoint(t *testing.T) {
 	})
 }
 
+// leaderlessAuth is the Auth service of a member without a leader.
+type leaderlessAuth struct{ pb.UnimplementedAuthServer }
+
+func (leaderlessAuth) AuthStatus(context.Context, *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
+	return nil, rpctypes.ErrGRPCNoLeader
+}
+
+// If the timeout ended one of many attempts, the outcome of the write would be unknown.
+func TestWriteIsNotRepeatedWithoutALeader(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		kv := &breakingKV{putErr: rpctypes.ErrGRPCNoLeader}
+		endpoint := serveGRPC(t, func(s *grpc.Server) { pb.RegisterKVServer(s, kv); pb.RegisterAuthServer(s, leaderlessAuth{}) })
+		shell{t, endpoint}.run(exit.Failed, "", "put k v --timeout 4s")
+		if n := kv.puts.Load(); n != 1 {
+			t.Errorf("the put was sent %d times", n)
+		}
+	})
+}
+
 func TestVariablesOfEtcdctl(t *testing.T) {
 	t.Parallel()
 	bubble.Loopback(t, func(t testing.TB) {

@@ -105,8 +105,12 @@ func onlyReads(req any) bool {
 // retry connects to a member and calls send, until send succeeds, fails for good, or ctx ends.
 func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context) error) error {
 	var last error // why the previous attempt has failed
+	leaderless := false
 	for pause := retryInterval; ; pause = min(2*pause, maxRetryInterval) {
 		err := c.connect(ctx)
+		if err == nil && write && leaderless {
+			err = c.whileAlive(ctx, c.checkQuorum)
+		}
 		sent := err == nil
 		if sent && write {
 			err = send(ctx) // a write can't be repeated, so wait for the response even if the member is silent
@@ -116,6 +120,7 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 		if err == nil {
 			return nil
 		}
+		leaderless = leaderless || errors.Is(err, rpctypes.ErrGRPCNoLeader)
 		s, isStatus := status.FromError(err)
 		switch unconnected := errors.As(err, new(connectError)); {
 		case unconnected && !ended(ctx) && !mayConnectLater(err):
@@ -143,6 +148,16 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 			return c.endError(ctx, last)
 		}
 	}
+}
+
+// checkQuorum returns an error if a read shows that the member can't serve a write now. It precedes a write that was
+// refused with "no leader". The deadline may end any attempt, and the outcome of a write would then be unknown.
+func (c *Conn) checkQuorum(ctx context.Context) error {
+	_, err := pb.NewAuthClient(c.member).AuthStatus(ctx, &pb.AuthStatusRequest{})
+	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
+		return err
+	}
+	return nil
 }
 
 // ended reports whether ctx has ended. The member may notice the deadline before ctx does.
