@@ -49,9 +49,8 @@ func readAlarms(r pebble.Reader) ([]*pb.AlarmMember, error) {
 // even if it was active before, and is empty if an alarm to be cleared was not active.
 func (a *applier) runAlarm(r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	raised := a.cached.raisedAlarms()
+	next := alarmsAfter(raised, r)
 	resp := &pb.AlarmResponse{Header: a.header()}
-	alarm := &pb.AlarmMember{MemberID: r.GetMemberID(), Alarm: r.GetAlarm()}
-	at, isRaised := slices.BinarySearchFunc(raised, alarm, byKindAndMember)
 	switch action := r.GetAction(); {
 	case action == pb.AlarmRequest_GET:
 		for _, m := range raised {
@@ -59,16 +58,30 @@ func (a *applier) runAlarm(r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 				resp.Alarms = append(resp.Alarms, m)
 			}
 		}
-	case action == pb.AlarmRequest_ACTIVATE && r.GetAlarm() != pb.AlarmType_NONE:
-		resp.Alarms = []*pb.AlarmMember{alarm}
-		if !isRaised {
-			return resp, a.setAlarms(slices.Insert(slices.Clone(raised), at, alarm))
-		}
-	case action == pb.AlarmRequest_DEACTIVATE && isRaised:
-		resp.Alarms = []*pb.AlarmMember{alarm}
-		return resp, a.setAlarms(slices.Delete(slices.Clone(raised), at, at+1))
+	case action == pb.AlarmRequest_ACTIVATE && r.GetAlarm() != pb.AlarmType_NONE, len(next) < len(raised):
+		resp.Alarms = []*pb.AlarmMember{{MemberID: r.GetMemberID(), Alarm: r.GetAlarm()}}
 	}
-	return resp, nil
+	if len(next) == len(raised) {
+		return resp, nil
+	}
+	return resp, a.setAlarms(next)
+}
+
+// alarmsAfter returns the alarms that are raised after the request r. It doesn't change raised.
+func alarmsAfter(raised []*pb.AlarmMember, r *pb.AlarmRequest) []*pb.AlarmMember {
+	alarm := &pb.AlarmMember{MemberID: r.GetMemberID(), Alarm: r.GetAlarm()}
+	at, isRaised := slices.BinarySearchFunc(raised, alarm, byKindAndMember)
+	switch action := r.GetAction(); {
+	case action == pb.AlarmRequest_ACTIVATE && r.GetAlarm() != pb.AlarmType_NONE && !isRaised:
+		return slices.Insert(slices.Clone(raised), at, alarm)
+	case action == pb.AlarmRequest_DEACTIVATE && isRaised:
+		return slices.Delete(slices.Clone(raised), at, at+1)
+	}
+	return raised
+}
+
+func hasAlarm(raised []*pb.AlarmMember, kind pb.AlarmType) bool {
+	return slices.ContainsFunc(raised, func(m *pb.AlarmMember) bool { return m.GetAlarm() == kind })
 }
 
 func (a *applier) setAlarms(list []*pb.AlarmMember) error {
@@ -98,16 +111,13 @@ func (a *applier) checkAlarms(c *command) error {
 	if len(raised) == 0 {
 		return nil
 	}
-	isRaised := func(kind pb.AlarmType) bool {
-		return slices.ContainsFunc(raised, func(m *pb.AlarmMember) bool { return m.GetAlarm() == kind })
-	}
 	switch c.op {
 	case opPut, opDeleteRange, opTxn, opCompaction, opLeaseGrant, opLeaseRevoke:
-		if isRaised(pb.AlarmType_CORRUPT) {
+		if hasAlarm(raised, pb.AlarmType_CORRUPT) {
 			return ErrCorrupt
 		}
 	}
-	if needsSpace := c.op == opPut || Cost(c.request) > 0; needsSpace && isRaised(pb.AlarmType_NOSPACE) {
+	if needsSpace := c.op == opPut || Cost(c.request) > 0; needsSpace && hasAlarm(raised, pb.AlarmType_NOSPACE) {
 		return ErrNoSpace
 	}
 	return nil

@@ -95,13 +95,20 @@ func (a *applier) checkPermission(c *command) error {
 		if c.term == 0 { // not an expiry by the leader
 			return check.Revoke(r.GetID())
 		}
-	case *pb.InternalAuthenticateRequest:
-		if c.caller.Revision < users.Revision() { // the password may have changed since it was checked
-			return ErrAuthOldRevision
-		}
 	case *pb.CompactionRequest, *pb.AlarmRequest, *pb.LeaseGrantRequest, *pb.LeaseCheckpointRequest:
 	default:
+		return mayRunAuth(users, c)
+	}
+	return nil
+}
+
+// mayRunAuth is checkPermission for a command of [EncodeAuth].
+func mayRunAuth(users *Auth, c *command) error {
+	if _, login := c.request.(*pb.InternalAuthenticateRequest); !login {
 		return users.MayAdminister(c.caller)
+	}
+	if users.Enabled() && c.caller.Revision < users.Revision() { // the password may have changed since it was checked
+		return ErrAuthOldRevision
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/server/internal/etcdapi"
 	"github.com/musterhq/muster/server/internal/gate"
 )
 
@@ -89,7 +90,10 @@ func (s *Server) newGate() *gate.Gate {
 	if !s.cfg.clusterTLS() {
 		return nil
 	}
-	return &gate.Gate{Trusts: s.authority.Trusts, Revocations: s.authority, Users: s.api, Gateway: s.gateway, Clock: s.services.Clock}
+	return &gate.Gate{
+		Trusts: s.authority.Trusts, Revocations: s.authority, Gateway: s.gateway, Clock: s.services.Clock,
+		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api}, UsesAhead: etcdapi.UsesUsersAhead,
+	}
 }
 
 // relayedTLS returns the TLS state of the HTTP request that the JSON gateway has turned into the call of ctx.

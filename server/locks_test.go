@@ -20,8 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
-// A lock is held until it is unlocked or its lease ends, and goes to those who
-// wait in the order of their coming.
+// A lock is held until it is unlocked or its lease ends. Waiting callers get it in the order of their arrival.
 func TestLock(t *testing.T) {
 	s, _ := single(t, nil)
 	c := dial(t, s.ClientAddr(), nil)
@@ -81,7 +80,7 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// Who waits for a lock when the server is stopped is told, and doesn't hold it up.
+// A caller that waits for a lock gets an error when the server stops, and doesn't delay the stop.
 func TestLockEndsWithTheServer(t *testing.T) {
 	s, _ := single(t, nil)
 	c := dial(t, s.ClientAddr(), nil)
@@ -168,8 +167,58 @@ func TestElection(t *testing.T) {
 	}
 }
 
-// A lock is a write under its name: who may not write there has none, whether
-// the caller is known by a token or by a certificate.
+// A caller that stops waiting must leave the queue, also if deleting its key needs a permission.
+func TestCanceledLockDeletesItsKey(t *testing.T) {
+	s, _ := single(t, func(c *Config) { c.Auth = Auth{RootPassword: "root", BcryptCost: 4} })
+	c := dial(t, s.ClientAddr(), func(c *clientv3.Config) { c.Username, c.Password = "root", "root" })
+	locks, request := v3lockpb.NewLockClient(c.ActiveConnection()), &v3lockpb.LockRequest{Name: []byte("l")}
+	if _, err := locks.Lock(t.Context(), request); err != nil {
+		t.Fatal(err)
+	}
+	awaitKeys := func(n int64) {
+		eventually.True(t, fmt.Sprint("the lock has ", n, " keys"), func() bool {
+			r, err := c.Get(t.Context(), "l/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+			return err == nil && r.Count == n
+		})
+	}
+	lease, err := c.Grant(t.Context(), 3600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	go locks.Lock(ctx, &v3lockpb.LockRequest{Name: request.Name, Lease: int64(lease.ID)})
+	awaitKeys(2)
+	cancel()
+	awaitKeys(1)
+}
+
+// Without a leader, the key of a waiting caller can't be deleted. A caller that requires a leader must not wait for that.
+func TestLockThatRequiresALeader(t *testing.T) {
+	x := startTrioWith(t, func(_ int, c *Config) { c.RequestTimeout = time.Hour })
+	c := dial(t, x.servers[0].ClientAddr(), nil)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	locks, request := v3lockpb.NewLockClient(c.ActiveConnection()), &v3lockpb.LockRequest{Name: []byte("l")}
+	if _, err := locks.Lock(ctx, request); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, 1)
+	go func() {
+		_, err := locks.Lock(clientv3.WithRequireLeader(ctx), request)
+		ended <- err
+	}()
+	eventually.True(t, "the second caller waits", func() bool {
+		r, err := c.Get(ctx, "l/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		return err == nil && r.Count == 2
+	})
+	x.servers[1].Close()
+	x.servers[2].Close()
+	if err := <-ended; !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		t.Errorf("got %v, want no leader", err)
+	}
+}
+
+// A lock needs the permission to write below its name, for a caller with a token as with a certificate.
 func TestLockAsSomebody(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		ca := testcert.New(t, "ca")

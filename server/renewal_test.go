@@ -6,7 +6,9 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -18,7 +20,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -203,22 +207,32 @@ func TestRenewalsDuringStall(t *testing.T) {
 	}
 }
 
-func TestRenewalsWithCertificateDuringStall(t *testing.T) {
+// withToken returns a function that gives all hosts one cluster token.
+func withToken() func(*servertest.Host) {
 	token := muster.NewToken(0)
-	runLeaseTest(t, func(h *servertest.Host) { h.Config.Node.Token = token }, func(lt *leaseTest) {
-		as := func(user string) func(*servertest.Host) *grpc.ClientConn {
-			key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-			chain, err := lt.Leader().Server().Node().Authority().Issue(lt.t.Context(), user, key.Public(), time.Hour)
-			lt.must(nil, err)
-			pair := tls.Certificate{PrivateKey: key}
-			for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {
-				pair.Certificate = append(pair.Certificate, block.Bytes)
-			}
-			config := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}}
-			return func(h *servertest.Host) *grpc.ClientConn { return lt.Dial(h.ClientAddr(), config) }
-		}
-		root, ann, stranger := as("root"), as("ann"), as("stranger")
-		lt.dial = root
+	return func(h *servertest.Host) { h.Config.Node.Token = token }
+}
+
+// certificate issues a client certificate, and returns it with a function that connects with it.
+func (lt *leaseTest) certificate(user string) (*x509.Certificate, func(*servertest.Host) *grpc.ClientConn) {
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	chain, err := lt.Leader().Server().Node().Authority().Issue(lt.t.Context(), user, key.Public(), time.Hour)
+	lt.must(nil, err)
+	pair := tls.Certificate{PrivateKey: key}
+	for block, rest := pem.Decode(chain); block != nil; block, rest = pem.Decode(rest) {
+		pair.Certificate = append(pair.Certificate, block.Bytes)
+	}
+	leaf, err := x509.ParseCertificate(pair.Certificate[0])
+	lt.must(nil, err)
+	config := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{pair}}
+	return leaf, func(h *servertest.Host) *grpc.ClientConn { return lt.Dial(h.ClientAddr(), config) }
+}
+
+func TestRenewalsWithCertificateDuringStall(t *testing.T) {
+	runLeaseTest(t, withToken(), func(lt *leaseTest) {
+		_, lt.dial = lt.certificate("root")
+		_, ann := lt.certificate("ann")
+		_, stranger := lt.certificate("stranger")
 		lt.enableAuth()
 		hosts, i := lt.Hosts(), 0
 		lt.survivesStall(6*time.Second, func() (int64, error) {
@@ -229,6 +243,40 @@ func TestRenewalsWithCertificateDuringStall(t *testing.T) {
 		defer lt.stall(hosts...)()
 		if ttl, err := renewOnce(lt.t.Context(), stranger(hosts[0]), 1); err == nil {
 			lt.t.Errorf("a certificate without a user has renewed the lease: %d", ttl)
+		}
+	})
+}
+
+// A member must know the certificates that are issued and revoked while its applier stalls, also after a restart.
+func TestCertificatesChangeDuringStall(t *testing.T) {
+	runLeaseTest(t, withToken(), func(lt *leaseTest) {
+		_, lt.dial = lt.certificate("root")
+		lt.enableAuth()
+		lt.grant(1, 60)
+		stolen, thief := lt.certificate("ann")
+		h := lt.Followers()[0]
+		defer lt.stall(h)()
+		lt.must(lt.Leader().Server().Node().Authority().Revoke(lt.t.Context(), stolen))
+		_, ann := lt.certificate("ann")
+		for _, restart := range []bool{false, true} {
+			if restart {
+				h.Kill()
+				lt.must(nil, h.Start())
+			}
+			time.Sleep(renewalInterval)
+			if ttl, err := renewOnce(lt.t.Context(), thief(h), 1); status.Code(err) != codes.Unauthenticated {
+				lt.t.Errorf("restart %t: a revoked certificate gets %d, %v", restart, ttl, err)
+			}
+			if _, err := lt.login(thief(h), "ann"); status.Code(err) != codes.Unauthenticated {
+				lt.t.Errorf("restart %t: a login with a revoked certificate gets %v", restart, err)
+			}
+			withCertificate, without := ann(h), lt.Dial(h.ClientAddr(), &tls.Config{InsecureSkipVerify: true})
+			lt.keepRenewing(2*time.Second, func() (int64, error) { return renewOnce(lt.t.Context(), withCertificate, 1) })
+			ctx, err := lt.login(without, "ann")
+			lt.must(nil, err)
+			stream, err := pb.NewLeaseClient(without).LeaseKeepAlive(ctx)
+			lt.must(nil, err)
+			lt.keepRenewing(2*time.Second, func() (int64, error) { return renewOn(stream, 1) })
 		}
 	})
 }
@@ -282,27 +330,175 @@ func TestRenewalFollowsNewLeader(t *testing.T) {
 	})
 }
 
+// A restarted member applies its own log again. After a crash, its store may not even know that there are users.
 func TestRenewalsOnRestartedMemberDuringStall(t *testing.T) {
-	runLeaseTest(t, nil, func(lt *leaseTest) {
+	for _, how := range []string{"stopped", "killed", "all killed"} {
+		t.Run(how, func(t *testing.T) {
+			runLeaseTest(t, nil, func(lt *leaseTest) {
+				lt.enableAuth()
+				stopped := lt.Followers()[:1]
+				if how == "stopped" {
+					stopped[0].Stop()
+				} else if how == "all killed" {
+					stopped = lt.Hosts()
+				}
+				lt.grant(1, 3)
+				resume := lt.stall(lt.Hosts()...)
+				for _, h := range stopped {
+					h.Kill()
+				}
+				for _, h := range stopped {
+					h.Config.Auth.RootPassword = "root"
+					lt.must(nil, h.Start())
+				}
+				conn := stopped[0].Conn()
+				ctx, err := lt.login(conn, "ann")
+				lt.must(nil, err)
+				lt.keepRenewing(5*time.Second, func() (int64, error) { return renewOnce(ctx, conn, 1) })
+				lt.keepRenewing(5*time.Second, lt.onEachMember(func(conn *grpc.ClientConn) (int64, error) {
+					ctx, err := lt.login(conn, "ann")
+					lt.must(nil, err)
+					return renewOnce(ctx, conn, 1)
+				}))
+				if ttl, err := renewOnce(lt.t.Context(), conn, 1); !errors.Is(err, rpctypes.ErrGRPCUserEmpty) {
+					lt.t.Errorf("a caller without a user gets %d, %v", ttl, err)
+				}
+				resume()
+				lt.root, err = lt.login(conn, "root")
+				if lt.must(nil, err); !lt.exists(1) {
+					lt.t.Error("the lease has expired")
+				}
+			})
+		})
+	}
+}
+
+// Much may queue up behind a long command. None of it may delay a renewal, or the login before it.
+func TestRenewalsBesideOtherRequestsDuringStall(t *testing.T) {
+	for name, others := range map[string]func(lt *leaseTest, stalled, working *grpc.ClientConn){
+		"a change of users": func(lt *leaseTest, _, working *grpc.ClientConn) {
+			lt.must(pb.NewAuthClient(working).RoleAdd(lt.root, &pb.AuthRoleAddRequest{Name: "new"}))
+		},
+		"more commands than raft passes to the applier": func(lt *leaseTest, _, working *grpc.ClientConn) {
+			for range 13 {
+				// The transaction is refused after it is committed, so it fills no store.
+				compare := []*pb.Compare{{Key: make([]byte, 1400<<10)}}
+				put := &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}
+				pb.NewKVClient(working).Txn(lt.t.Context(), &pb.TxnRequest{Compare: compare, Success: []*pb.RequestOp{{Request: put}}})
+			}
+		},
+		"puts that wait": func(lt *leaseTest, stalled, _ *grpc.ClientConn) {
+			for size := 1 << 20; size > 0; size /= 2 {
+				for range 3 {
+					go pb.NewKVClient(stalled).Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)})
+				}
+				time.Sleep(time.Millisecond)
+			}
+		},
+		"requests for the time to live": func(lt *leaseTest, _, working *grpc.ClientConn) {
+			for range 100 {
+				go pb.NewLeaseClient(working).LeaseTimeToLive(lt.root, &pb.LeaseTimeToLiveRequest{ID: 1})
+			}
+		},
+		"a revocation without permission": func(lt *leaseTest, _, working *grpc.ClientConn) {
+			eve, err := lt.login(working, "eve")
+			lt.must(nil, err)
+			_, err = pb.NewLeaseClient(working).LeaseRevoke(eve, &pb.LeaseRevokeRequest{ID: 1})
+			if !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+				lt.t.Errorf("the revocation returns %v", err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, func(h *servertest.Host) { h.Config.Node.MaxPendingBytes = 2 << 20 }, func(lt *leaseTest) {
+				stalled, working := lt.Leader().Conn(), lt.Followers()[0].Conn()
+				lt.must(pb.NewAuthClient(working).UserAdd(lt.root, &pb.AuthUserAddRequest{Name: "eve", Password: "eve"}))
+				lt.enableAuth()
+				lt.grant(1, 60)
+				defer lt.stall(lt.Leader())()
+				others(lt, stalled, working)
+				time.Sleep(renewalInterval)
+				lt.keepRenewing(time.Second, lt.onEachMember(func(conn *grpc.ClientConn) (int64, error) {
+					ctx, err := lt.login(conn, "ann")
+					lt.must(nil, err)
+					return renewOnce(ctx, conn, 1)
+				}))
+			})
+		})
+	}
+}
+
+// The command of a login may be lost with the leader. The member must notice that without applying the log.
+func TestLoginOutlivesLeaderDuringStall(t *testing.T) {
+	runLeaseTest(t, shortElections, func(lt *leaseTest) {
 		lt.enableAuth()
-		h := lt.Followers()[0]
-		time.Sleep(time.Second) // h applies the changes of users
-		h.Stop()
-		lt.grant(1, 60)
-		defer lt.stall(lt.Hosts()...)()
-		// A member that still replays its own log refuses renewals, so h does that before it gets new entries.
-		lt.Net.Partition([]string{h.Name})
-		lt.must(nil, h.Start())
-		time.Sleep(200 * time.Millisecond)
-		lt.Net.Heal()
-		time.Sleep(2 * time.Second)
+		old, h := lt.Leader(), lt.Followers()[0]
 		conn := h.Conn()
-		ctx, err := lt.login(conn, "ann")
-		lt.must(nil, err)
-		lt.keepRenewing(time.Second, func() (int64, error) { return renewOnce(ctx, conn, 1) })
-		if ttl, err := renewOnce(lt.t.Context(), conn, 1); err == nil {
-			lt.t.Errorf("a caller without a user has renewed the lease: %d", ttl)
+		defer lt.stall(lt.Hosts()...)()
+		old.SetLatency(10 * time.Millisecond)
+		time.AfterFunc(70*time.Millisecond, old.Kill)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for range 15 { // the leader is killed in each phase of a login
+			wg.Go(func() {
+				began := time.Now()
+				if _, err := lt.login(conn, "ann"); err != nil || time.Since(began) > 2*time.Second {
+					lt.t.Errorf("got %v after %v", err, time.Since(began))
+				}
+			})
+			time.Sleep(5 * time.Millisecond)
 		}
+	})
+}
+
+// A leader that was cut off may have commands in its log that are never committed. They must not count, whether
+// entries or a snapshot replace them.
+func TestUncommittedChangeOfUsersDoesNotCount(t *testing.T) {
+	for name, puts := range map[string]int{"entries": 0, "snapshot": 30} {
+		t.Run(name, func(t *testing.T) {
+			runLeaseTest(t, func(h *servertest.Host) { h.Config.Node.SnapshotLogBytes = 16 << 10 }, func(lt *leaseTest) {
+				lt.enableAuth()
+				lt.grant(1, 60)
+				old := lt.Leader()
+				conn := old.Conn()
+				lt.Net.Partition([]string{old.Name, servertest.ClientHost})
+				lt.send(func(conn *grpc.ClientConn) { pb.NewAuthClient(conn).AuthDisable(lt.root, &pb.AuthDisableRequest{}) })
+				refuses := func() {
+					if ttl, err := renewOnce(lt.t.Context(), conn, 1); err == nil {
+						lt.t.Errorf("a caller without a user has renewed the lease: %d", ttl)
+					}
+				}
+				refuses()
+				lt.Net.Partition([]string{old.Name})
+				eventually.True(lt.t, "another member leads", func() bool { return lt.Leader() != nil && lt.Leader() != old })
+				for client := pb.NewKVClient(lt.Leader().Conn()); puts > 0; puts-- {
+					lt.must(client.Put(lt.root, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 8<<10)}))
+					time.Sleep(renewalInterval)
+				}
+				old.SetApplyDelay(time.Hour)
+				defer old.SetApplyDelay(0)
+				lt.Net.Heal()
+				time.Sleep(3 * time.Second)
+				conn = old.Conn()
+				ctx, err := lt.login(conn, "ann")
+				lt.must(nil, err)
+				lt.keepRenewing(time.Second, func() (int64, error) { return renewOnce(ctx, conn, 1) })
+				refuses()
+			})
+		})
+	}
+}
+
+func TestRenewalOfLeaseGrantedAfterAlarmDuringStall(t *testing.T) {
+	runLeaseTest(t, nil, func(lt *leaseTest) {
+		conn := lt.Followers()[0].Conn()
+		alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: 1}
+		defer lt.stall(lt.Leader())()
+		lt.must(pb.NewMaintenanceClient(conn).Alarm(lt.root, alarm))
+		alarm.Action = pb.AlarmRequest_DEACTIVATE
+		lt.must(pb.NewMaintenanceClient(conn).Alarm(lt.root, alarm))
+		lt.must(pb.NewLeaseClient(conn).LeaseGrant(lt.root, &pb.LeaseGrantRequest{ID: 1, TTL: 2}))
+		lt.keepRenewing(time.Second, lt.renewer(1))
 	})
 }
 
@@ -314,18 +510,24 @@ func TestRenewalOfLeaseThatLeaderHasNotApplied(t *testing.T) {
 	})
 }
 
+// Lease 1 is renewed at a leader that is lost afterwards, and lease 2 at its successor, which is still applying.
 func TestRenewalResetsCheckpointDuringStall(t *testing.T) {
 	runLeaseTest(t, nil, func(lt *leaseTest) {
 		lt.grant(1, 400)
+		lt.grant(2, 400)
 		time.Sleep(301 * time.Second)
 		resume := lt.stall(lt.Hosts()...)
 		lt.keepRenewing(time.Second, lt.renewer(1))
 		lt.Leader().Kill()
-		resume()
 		time.Sleep(2 * time.Second)
-		resp, err := pb.NewLeaseClient(lt.Leader().Conn()).LeaseTimeToLive(lt.root, &pb.LeaseTimeToLiveRequest{ID: 1})
-		if resp.GetTTL() < 390 {
-			lt.t.Errorf("the next leader says %v, %v", resp, err)
+		lt.keepRenewing(time.Second, lt.renewer(2))
+		resume()
+		time.Sleep(time.Second)
+		for _, id := range []int64{1, 2} {
+			resp, err := pb.NewLeaseClient(lt.Leader().Conn()).LeaseTimeToLive(lt.root, &pb.LeaseTimeToLiveRequest{ID: id})
+			if resp.GetTTL() < 390 {
+				lt.t.Errorf("lease %d: the next leader says %v, %v", id, resp, err)
+			}
 		}
 	})
 }
@@ -373,10 +575,12 @@ func TestUndecidedRenewalDelaysNoOther(t *testing.T) {
 		lt.grant(1, 2)
 		lt.grant(2, 2)
 		conn := lt.Followers()[0].Conn()
-		lt.must(pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte("only root"), Lease: 2}))
 		ann, err := lt.login(conn, "ann")
 		lt.must(nil, err)
 		resume := lt.stall(lt.Hosts()...)
+		lt.send(func(conn *grpc.ClientConn) {
+			pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte("only root"), Lease: 2})
+		})
 		lt.send(func(conn *grpc.ClientConn) { pb.NewLeaseClient(conn).LeaseRevoke(ann, &pb.LeaseRevokeRequest{ID: 2}) })
 		stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(lt.root)
 		lt.must(nil, err)
@@ -398,6 +602,9 @@ func TestUndecidedRenewalDelaysNoOther(t *testing.T) {
 func TestNoRenewalByUserWhoseRemovalIsInTheLog(t *testing.T) {
 	for name, remove := range map[string]func(context.Context, pb.AuthClient){
 		"deleted": func(ctx context.Context, a pb.AuthClient) { a.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "bob"}) },
+		"new password": func(ctx context.Context, a pb.AuthClient) {
+			a.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "bob", Password: "new"})
+		},
 		"role revoked": func(ctx context.Context, a pb.AuthClient) {
 			a.UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{Name: "bob", Role: "bob"})
 		},
@@ -411,13 +618,14 @@ func TestNoRenewalByUserWhoseRemovalIsInTheLog(t *testing.T) {
 				bob, _ := lt.login(conn, "bob")
 				defer lt.stall(lt.Leader())()
 				remove(lt.root, pb.NewAuthClient(lt.Followers()[0].Conn()))
-				var wg sync.WaitGroup
-				defer wg.Wait()
-				wg.Go(func() {
-					if ttl, err := renewOnce(bob, conn, 1); err == nil {
-						lt.t.Errorf("bob has renewed the lease: %d", ttl)
+				if ttl, err := renewOnce(bob, conn, 1); err == nil {
+					lt.t.Errorf("bob has renewed the lease: %d", ttl)
+				}
+				if again, err := lt.login(conn, "bob"); err == nil {
+					if ttl, err := renewOnce(again, conn, 1); err == nil {
+						lt.t.Errorf("bob has renewed the lease after a new login: %d", ttl)
 					}
-				})
+				}
 				lt.keepRenewing(4*time.Second, func() (int64, error) { return renewOnce(ann, conn, 1) })
 			})
 		})

@@ -110,3 +110,27 @@ func TestNoLeaderWithinFiveElectionTimeouts(t *testing.T) {
 		}
 	}
 }
+
+func TestNoLeaderSinceTheStart(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, shortElections)
+		for _, h := range hosts {
+			h.Kill()
+		}
+		if err := hosts[0].Start(); err != nil {
+			t.Fatal(err)
+		}
+		for _, limit := range []time.Duration{5 * shortElectionTimeout, shortElectionTimeout / 10} {
+			var wg sync.WaitGroup
+			sent := time.Now()
+			for name, call := range callsOfEachKind(requireLeader(t.Context()), hosts[0].Conn()) {
+				wg.Go(func() {
+					if err := call(); !errors.Is(err, rpctypes.ErrGRPCNoLeader) || time.Since(sent) > limit {
+						t.Errorf("%s: got %v after %v, want no leader within %v", name, err, time.Since(sent), limit)
+					}
+				})
+			}
+			wg.Wait()
+		}
+	})
+}

@@ -218,12 +218,11 @@ func (n *Node) admitAtTick() {
 	n.admitWaitingLocked()
 }
 
-// countCommitted moves the commands of committed entries into the count of queued ones, and finishes
-// the calls of Commit for them. It is called on the event loop, before the applier gets the entries.
+// countCommitted moves the commands of committed entries into the count of queued ones. It is
+// called on the event loop, before the applier gets the entries.
 func (n *Node) countCommitted(entries []*raftpb.Entry) {
 	b, w := &n.backlog, &n.waiters
 	var all, own int64
-	var early []*proposal
 	w.mu.Lock()
 	for _, e := range entries {
 		if e.GetType() != raftpb.EntryNormal || !wire.HasCommands(e.GetData()) {
@@ -231,24 +230,14 @@ func (n *Node) countCommitted(entries []*raftpb.Entry) {
 		}
 		_ = wire.ReadCommands(e.GetData(), func(id wire.RequestID, _ []byte) { // the applier reports a corrupt entry
 			all++
-			if id.Origin != n.cfg.Self.NodeID {
-				return
-			}
-			p := w.getLocked(id.Seq)
-			if p != nil && p.uncommitted.Swap(false) {
-				own++
-			}
-			if p != nil && p.early {
-				p.result, early = e.GetIndex(), append(early, p)
+			if id.Origin == n.cfg.Self.NodeID {
+				if p := w.getLocked(id.Seq); p != nil && p.uncommitted.Swap(false) {
+					own++
+				}
 			}
 		})
 	}
 	w.mu.Unlock()
-	for _, p := range early {
-		if w.take(p.seq) == p {
-			p.Finish(p.result, nil)
-		}
-	}
 	b.queued.Add(all)
 	b.queuedIndex.Store(entries[len(entries)-1].GetIndex())
 	b.uncommitted.Add(-own)

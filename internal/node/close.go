@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/raftlog"
@@ -85,10 +84,10 @@ func (n *Node) failRequests(left inputs, cause error) {
 		p.Finish(nil, stopped(cause))
 	}
 	for _, r := range left.reads {
-		r.finish(cluster.Horizon{}, stopped(cause))
+		r.finish(0, stopped(cause))
 	}
 	for _, r := range n.reading {
-		r.finish(cluster.Horizon{}, stopped(cause))
+		r.finish(0, stopped(cause))
 	}
 	for _, p := range n.waiters.drain() {
 		p.Finish(nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, stopped(cause)))

@@ -51,18 +51,23 @@ func (n *Node) followKeyring() {
 	}
 }
 
-// adoptKeyring updates and saves this node's keyring if the membership in v has a newer record of the authority.
+// adoptKeyring updates and saves this node's keyring if the membership in v, or a committed entry, has a newer record
+// of the authority.
 func (n *Node) adoptKeyring(v *member.View) error {
-	err := n.cfg.Keyring.Adopt(&v.Membership, func(s trust.Stored) error { return n.cfg.Dir.SaveKeyring(s) })
+	m := v.Membership
+	if n.cfg.Keyring.Version() > 0 { // the first record takes effect together with the feature that it requires
+		m = n.preview.withCommittedKeyring(m)
+	}
+	err := n.cfg.Keyring.Adopt(&m, func(s trust.Stored) error { return n.cfg.Dir.SaveKeyring(s) })
 	if errors.Is(err, datadir.ErrFailed) {
 		n.fail(err)
 	}
 	return err
 }
 
-// UpdateKeyring adopts the record that this node has applied, if followKeyring has not done so yet.
+// UpdateKeyring adopts the newest committed record that this node knows, if followKeyring has not done so yet.
 func (n *Node) UpdateKeyring() {
-	if v := n.live.view.Load(); v.Membership.KeyringVersion > n.cfg.Keyring.Version() {
+	if v := n.live.view.Load(); n.preview.withCommittedKeyring(v.Membership).KeyringVersion > n.cfg.Keyring.Version() {
 		_ = n.adoptKeyring(v) // Why reports the error
 	}
 }

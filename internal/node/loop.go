@@ -43,6 +43,8 @@ func (n *Node) loop() {
 		n.read(in.reads)
 		n.in.recycle(in)
 		n.m.Drive()
+		n.finishCommits()
+		n.commitKeyrings()
 		n.recordConfirmedReads()
 		if ticked {
 			n.m.AfterTick()

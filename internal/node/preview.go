@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -11,63 +12,165 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
+// This file acts on entries of the log before they are applied, because one command can keep the applier busy for long.
+
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
-	incomplete atomic.Bool // the log could not be read at the start
+	incomplete atomic.Bool                      // the log could not be read at the start
+	keyring    atomic.Pointer[committedKeyring] // the newest one that was committed before it was applied, or nil
 
 	// Owned by the event loop.
-	lastChange uint64               // no change of the membership in the log has a higher index
-	commands   []statemachine.Entry // reused buffer
+	commands []statemachine.Entry      // reused buffer
+	commits  map[uint64]*pendingCommit // the calls of Commit, by sequence number
+	keyrings []loggedKeyring           // not known to be committed, in the order of the log
+	snapshot uint64                    // index of the last snapshot that was received
+	opened   uint64                    // the state machine contained the entries up to this index at the start
+}
+
+// pendingCommit is the state of a call of Commit.
+type pendingCommit struct {
+	term  uint64 // the first term in which the node has had a leader since the call, or 0
+	index uint64 // of the command in this node's log, or 0
+}
+
+// loggedKeyring is a change of the keyring in the log. It may be refused when it is applied.
+type loggedKeyring struct {
+	*wire.KeyringUpdate
+	index uint64
+}
+
+// committedKeyring is a committed change of the keyring that will be accepted when it is applied.
+type committedKeyring struct {
+	*wire.KeyringUpdate
+	generation uint64
 }
 
 // ReadAhead waits until everything that was committed before the call is applied or previewed; see
 // muster.Node.ReadAhead.
-func (n *Node) ReadAhead(ctx context.Context) (cluster.Horizon, error) {
+func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
 }
 
-// previewStored previews the entries that an earlier process has left in the log. The state machine contains the
-// entries up to the index applied.
-func (n *Node) previewStored(applied uint64) {
-	n.preview.lastChange = applied
-	log := n.cfg.Disk.Log
-	if _, ok := n.cfg.Disk.Machine.(statemachine.Previewer); !ok {
-		n.preview.lastChange = max(applied, log.LastIndex())
+// previewStored previews the entries that an earlier process has left in the log. The membership begins at the index
+// of the snapshot, and the state machine at the index opened.
+func (n *Node) previewStored(snapshot, opened uint64) {
+	log, after := n.cfg.Disk.Log, max(snapshot, opened)
+	n.preview.opened = opened
+	if n.cfg.Keyring != nil {
+		after = snapshot
+	} else if _, previews := n.cfg.Disk.Machine.(statemachine.Previewer); !previews {
 		return
 	}
-	for next := applied + 1; next <= log.LastIndex(); {
+	for next := after + 1; next <= log.LastIndex(); {
 		entries, err := log.Entries(next, log.LastIndex()+1, 1<<20)
 		if err != nil { // the node reports the error when raft needs the entry
 			n.preview.incomplete.Store(true)
 			return
 		}
-		n.previewEntries(entries)
+		n.previewEntries(next, entries)
 		next += uint64(len(entries))
 	}
 }
 
-// previewEntries passes the commands of entries that were appended to the log to the state machine. It is
-// called on the event loop.
-func (n *Node) previewEntries(entries []*raftpb.Entry) {
-	if len(entries) == 0 {
-		return
+// previewEntries records that entries have replaced the log from the index first on, and passes their commands to the
+// state machine. It is called on the event loop.
+func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
+	p := &n.preview
+	p.keyrings = slices.DeleteFunc(p.keyrings, func(k loggedKeyring) bool { return k.index >= first })
+	for _, c := range p.commits {
+		if c.index >= first {
+			c.index = 0
+		}
 	}
-	p, first := &n.preview, entries[0].GetIndex()
-	p.lastChange = min(p.lastChange, first-1) // the entries may replace others
 	machine, previews := n.cfg.Disk.Machine.(statemachine.Previewer)
 	for _, e := range entries {
-		switch data := e.GetData(); {
-		case e.GetType() != raftpb.EntryNormal, len(data) > 0 && wire.EntryKind(data[0]) == wire.EntryUpdate:
-			p.lastChange = e.GetIndex()
-		case previews && wire.HasCommands(data):
-			_ = wire.ReadCommands(data, func(_ wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
-				p.commands = append(p.commands, statemachine.Entry{Index: e.GetIndex(), Command: cmd})
-			})
+		index, data := e.GetIndex(), e.GetData()
+		if e.GetType() != raftpb.EntryNormal {
+			continue
 		}
+		if !wire.HasCommands(data) {
+			if c, err := wire.DecodeUpdate(data); err == nil && c.Keyring != nil && c.Require == nil && len(c.Steps)+len(c.Policy) == 0 {
+				p.keyrings = append(p.keyrings, loggedKeyring{c.Keyring, index})
+			}
+			continue
+		}
+		_ = wire.ReadCommands(data, func(id wire.RequestID, cmd []byte) { // the applier reports a corrupt entry
+			if c := p.commits[id.Seq]; c != nil && id.Origin == n.cfg.Self.NodeID {
+				c.index = index
+			}
+			if previews && index > p.opened {
+				p.commands = append(p.commands, statemachine.Entry{Index: index, Command: cmd})
+			}
+		})
 	}
 	if previews {
 		machine.Preview(first, p.commands)
 		clear(p.commands)
 		p.commands = p.commands[:0]
 	}
+}
+
+// expectCommit records that a call of Commit waits for the command with the given sequence number.
+func (p *preview) expectCommit(seq uint64) {
+	if p.commits == nil {
+		p.commits = map[uint64]*pendingCommit{}
+	}
+	p.commits[seq] = &pendingCommit{}
+}
+
+// awaitsSnapshot reports whether a received snapshot is not installed yet.
+func (n *Node) awaitsSnapshot() bool { return n.live.applied.Load() < n.preview.snapshot }
+
+// finishCommits finishes the calls of Commit whose commands are committed. It can't leave that to the applier's queue,
+// because raft limits the size of that queue. It is called on the event loop, after previewEntries has got the log up
+// to the commit index.
+func (n *Node) finishCommits() {
+	if n.awaitsSnapshot() {
+		return // the callers could not predict the state at their commands
+	}
+	committed, st := n.live.committed.Load(), &n.live.view.Load().Status
+	for seq, c := range n.preview.commits {
+		var err error
+		switch {
+		case n.waiters.get(seq) == nil: // the call has ended otherwise
+		case c.index != 0 && c.index <= committed:
+		case c.index == 0 && c.term != 0 && c.term != st.Term:
+			// The command may have been lost with its leader, and the replica would find that out only by applying the log.
+			if err = ErrUnknownOutcome; n.m.CancelProposal(seq) {
+				err = errRejected
+			}
+		default:
+			if c.term == 0 && st.Leader != 0 {
+				c.term = st.Term
+			}
+			continue
+		}
+		delete(n.preview.commits, seq)
+		if p := n.waiters.take(seq); p != nil {
+			p.Finish(c.index, err)
+		}
+	}
+}
+
+// commitKeyrings makes the committed changes of the keyring available to adoptKeyring, so that the revocation of a
+// certificate doesn't wait for the applier. It is called on the event loop, while the view is up to date.
+func (n *Node) commitKeyrings() {
+	p, applied := &n.preview, n.live.applied.Load()
+	if n.awaitsSnapshot() {
+		return // the snapshot may contain another change with the same version
+	}
+	for ; len(p.keyrings) > 0 && p.keyrings[0].index <= n.live.committed.Load(); p.keyrings = slices.Delete(p.keyrings, 0, 1) {
+		m := p.withCommittedKeyring(n.live.view.Load().Membership)
+		if k := p.keyrings[0]; k.index > applied && k.Version == m.KeyringVersion+1 { // as the replica decides
+			p.keyring.Store(&committedKeyring{k.KeyringUpdate, m.Generation})
+		}
+	}
+}
+
+// withCommittedKeyring returns m with the newest keyring that is known to be committed.
+func (p *preview) withCommittedKeyring(m cluster.Membership) cluster.Membership {
+	if k := p.keyring.Load(); k != nil && k.generation == m.Generation && k.Version > m.KeyringVersion {
+		m.Keyring, m.KeyringVersion = k.Sealed, k.Version
+	}
+	return m
 }

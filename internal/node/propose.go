@@ -69,7 +69,7 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		return nil, errCutOff
 	}
 	size := int64(len(cmd)) + ProposalOverhead
-	if n.pending.Add(size) > n.cfg.MaxPendingBytes {
+	if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // commands that wait for the applier may use it all
 		n.pending.Add(-size)
 		return nil, ErrOverloaded
 	}
@@ -187,6 +187,9 @@ func (n *Node) propose(ps []*proposal) {
 			p.seq = n.m.ProposeInTerm(p.term, p.cmd)
 		default:
 			p.seq = n.m.Propose(p.cmd)
+		}
+		if p.early && p.seq != 0 {
+			n.preview.expectCommit(p.seq)
 		}
 	}
 	n.waiters.add(ps)

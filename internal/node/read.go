@@ -5,16 +5,15 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/timeline"
 )
 
 // read is a linearizable read whose caller waits.
 type read struct {
-	ahead   bool // the read doesn't wait for the state machine
-	done    chan struct{}
-	horizon cluster.Horizon
-	err     error
+	ahead bool // the read doesn't wait for the state machine
+	done  chan struct{}
+	index uint64
+	err   error
 
 	traced *timeline.Request // nil if the read is not traced
 
@@ -23,25 +22,24 @@ type read struct {
 	canceled bool   // the context has ended
 }
 
-func (r *read) finish(h cluster.Horizon, err error) {
-	r.horizon, r.err = h, err
+func (r *read) finish(index uint64, err error) {
+	r.index, r.err = index, err
 	r.done <- struct{}{}
 }
 
 // ReadIndex waits until the state machine has applied everything that was committed before the
 // call; see muster.Node.ReadIndex.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
-	h, err := n.awaitRead(ctx, false)
-	return h.Committed, err
+	return n.awaitRead(ctx, false)
 }
 
 // awaitRead implements ReadIndex, and ReadAhead if ahead is true.
-func (n *Node) awaitRead(ctx context.Context, ahead bool) (none cluster.Horizon, _ error) {
+func (n *Node) awaitRead(ctx context.Context, ahead bool) (uint64, error) {
 	if err := n.checkCaller(ctx); err != nil {
-		return none, err
+		return 0, err
 	}
 	if n.live.view.Load().CutOff {
-		return none, errCutOff
+		return 0, errCutOff
 	}
 	r, ok := n.spareReads.Get().(*read)
 	if !ok {
@@ -49,19 +47,19 @@ func (n *Node) awaitRead(ctx context.Context, ahead bool) (none cluster.Horizon,
 	}
 	r.ahead, r.traced = ahead, n.tracedRequest(ctx)
 	if !n.in.put(func(in *inputs) { in.reads = append(in.reads, r) }) {
-		return none, n.stoppedErr()
+		return 0, n.stoppedErr()
 	}
 	select {
 	case <-r.done:
-		h, err := r.horizon, r.err
+		index, err := r.index, r.err
 		*r = read{done: r.done}
 		n.spareReads.Put(r)
-		return h, err
+		return index, err
 	case <-n.done: // a stalled disk blocks the event loop, which should have finished r
-		return none, n.stoppedErr()
+		return 0, n.stoppedErr()
 	case <-ctx.Done():
 		n.call(func() { n.cancelRead(r) })
-		return none, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
+		return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 	}
 }
 
@@ -71,7 +69,7 @@ func (n *Node) read(rs []*read) {
 		switch {
 		case r.canceled:
 		case !n.m.InCluster():
-			r.finish(cluster.Horizon{}, ErrNotMember)
+			r.finish(0, ErrNotMember)
 		case r.ahead:
 			r.token = n.m.ReadAhead()
 			n.reading[r.token] = r

@@ -36,10 +36,16 @@ func (b *runtime) Call(addr string, to cluster.NodeID, req wire.Request, timeout
 
 // Append implements member.Workers.
 func (b *runtime) Append(j member.AppendJob) {
+	n := (*Node)(b)
 	if j.Image != nil {
 		b.backlog.queuedIndex.Store(j.Image.Index) // the entries up to a received snapshot are never applied
+		// The snapshot replaces the whole log, including entries below its index that were never committed.
+		b.preview.snapshot = j.Image.Index
+		n.previewEntries(0, nil)
 	}
-	(*Node)(b).previewEntries(j.Append.Entries)
+	if entries := j.Append.Entries; len(entries) > 0 {
+		n.previewEntries(entries[0].GetIndex(), entries)
+	}
 	b.appends.put(j)
 }
 
@@ -48,10 +54,11 @@ func (b *runtime) Apply(j member.ApplyJob) {
 	n := (*Node)(b)
 	n.recordCommit(j)
 	if j.Begin != nil {
-		n.previewStored(max(j.Begin.Opened, j.Begin.Through))
+		n.previewStored(j.Begin.Through, j.Begin.Opened)
 	}
 	if j.Apply != nil {
 		n.countCommitted(j.Apply.Entries)
+		n.finishCommits() // before the applier can finish them with its results
 		n.hashes.noteHashPoints(j.Apply.Entries)
 	}
 	b.applies.put(j)
@@ -110,7 +117,8 @@ func (b *runtime) Unknown(seq uint64) {
 func (b *runtime) ReadDone(r replica.ReadDone) {
 	if x := b.reading[r.Token]; x != nil {
 		delete(b.reading, r.Token)
-		x.finish(cluster.Horizon{Committed: r.Index, MembershipApplied: b.preview.lastChange <= b.live.applied.Load()}, nil)
+		(*Node)(b).commitKeyrings()
+		x.finish(r.Index, nil)
 	}
 }
 

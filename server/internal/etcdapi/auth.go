@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -67,18 +69,17 @@ func (s *authService) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (
 // proposal, because bcrypt is slow. If users or roles change in the meantime, it starts
 // again.
 //
-// etcd's client logs in for each new stream, also to renew a lease. So Authenticate waits for
-// the applier only if the log changes users or roles.
+// etcd's client logs in for each new stream, also to renew a lease. So Authenticate doesn't wait for the applier.
 func (s *authService) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	if err := s.readUsers(ctx); err != nil {
-		return nil, s.toGRPC(err)
-	}
 	for {
-		auth := s.cfg.Store.Auth()
-		if err := s.checkPassword(ctx, auth, r.GetName(), r.GetPassword()); err != nil {
+		o, err := s.readUsers(ctx)
+		if err != nil {
+			return nil, s.toGRPC(err)
+		}
+		if err := s.checkPassword(ctx, o.Auth, r.GetName(), r.GetPassword()); err != nil {
 			return nil, err
 		}
-		resp, err := s.grantToken(ctx, kv.Caller{Name: r.GetName(), Revision: auth.Revision()})
+		resp, err := s.grantToken(ctx, kv.Caller{Name: r.GetName(), Revision: o.Auth.Revision()})
 		if !errors.Is(err, kv.ErrAuthOldRevision) || ctx.Err() != nil {
 			return resp, err
 		}
@@ -104,19 +105,21 @@ func (s *authService) grantToken(ctx context.Context, c kv.Caller) (*pb.Authenti
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
-	index, err := s.cfg.Node.Commit(ctx, kv.EncodeAs(c, command))
+	command = kv.EncodeAs(c, command)
+	index, err := s.cfg.Node.Commit(ctx, command)
+	for errors.Is(err, muster.ErrUnknownOutcome) && wait.Sleep(ctx, replayPoll) == nil { // the leader has changed
+		index, err = s.cfg.Node.Commit(ctx, command)
+	}
+	if err != nil {
+		return nil, s.toGRPC(err)
+	}
+	o, err := s.usersAt(ctx, index)
 	if err != nil {
 		return nil, s.toGRPC(err)
 	}
 	token := fmt.Sprintf("%s.%d", secret, index)
-	if _, ok := s.simpleUser(token); !ok {
-		// Users or roles have changed, or are about to. Only applying the command shows whether it is refused.
-		if err := s.readIndex(ctx); err != nil {
-			return nil, s.toGRPC(err)
-		}
-		if _, ok := s.simpleUser(token); !ok && s.cfg.Store.Auth().Revision() != c.Revision {
-			return nil, kv.ErrAuthOldRevision
-		}
+	if _, ok := s.simpleUserIn(o, token); !ok && o.Auth.Revision() != c.Revision {
+		return nil, kv.ErrAuthOldRevision
 	}
 	return &pb.AuthenticateResponse{Header: s.header(), Token: token}, nil
 }

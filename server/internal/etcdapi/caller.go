@@ -37,13 +37,23 @@ type Authentication struct {
 // if the request names no user or if authentication is disabled, and an error for
 // an invalid token.
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
-	auth := s.cfg.Store.Auth()
+	return s.identify(ctx, s.cfg.Store.Auth(), func(token string) (kv.Caller, error) { return s.callerByToken(ctx, token) })
+}
+
+// identify is like caller for the given users. It calls bySimpleToken if the request has a simple token.
+func (s *Server) identify(ctx context.Context, auth *kv.Auth, bySimpleToken func(string) (kv.Caller, error)) (kv.Caller, error) {
 	if !auth.Enabled() {
 		return kv.Caller{}, nil
 	}
 	md, _ := metadata.FromIncomingContext(ctx)
-	if token := tokenOf(md); len(token) > 0 {
-		return s.callerByToken(ctx, strings.TrimPrefix(token[0], "Bearer "))
+	if values := tokenOf(md); len(values) > 0 {
+		switch token := strings.TrimPrefix(values[0], "Bearer "); {
+		case s.cfg.Auth.JWT != nil:
+			return s.cfg.Auth.JWT.caller(token)
+		case s.cfg.Auth.Tokens != nil:
+			return bySimpleToken(token)
+		}
+		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
 	name, ok := s.delegatedUser(md)
 	// A request from the JSON gateway arrives with the certificate of this server,
@@ -84,51 +94,67 @@ func tokenOf(md metadata.MD) []string {
 	return md.Get(rpctypes.TokenFieldNameSwagger)
 }
 
+// callerByToken returns the user of a simple token.
 func (s *Server) callerByToken(ctx context.Context, token string) (kv.Caller, error) {
-	if s.cfg.Auth.JWT != nil {
-		return s.cfg.Auth.JWT.caller(token)
+	var c kv.Caller
+	lookUp := func() (ok bool) {
+		// Read the revision first. If the token is revoked in between, the revision is
+		// then too old, and the request is refused.
+		c.Revision = s.cfg.Store.Auth().Revision()
+		c.Name, ok = s.simpleUser(token)
+		return ok
 	}
-	if s.cfg.Auth.Tokens == nil {
+	applied := s.cfg.Node.Glance().Applied
+	if lookUp() {
+		return c, nil
+	}
+	if index, valid := indexOf(token); !valid || index <= applied {
 		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 	}
-	// Read the revision first. If the token is revoked in between, the revision is
-	// then too old, and the request is refused.
-	revision := s.cfg.Store.Auth().Revision()
-	applied := s.cfg.Node.Glance().Applied
-	user, ok := s.simpleUser(token)
-	if index, valid := indexOf(token); !ok && valid && index > applied {
-		// This member may not have the entry that granted the token yet.
-		if err := s.readUsers(ctx); err != nil {
+	// This member may not have the entry that granted the token yet.
+	if _, err := s.readUsers(ctx); err != nil {
+		return kv.Caller{}, err
+	}
+	if lookUp() {
+		return c, nil
+	}
+	if s.cfg.Store.AuthOutlook(wholeLog).Changes {
+		if err := s.readIndex(ctx); err != nil {
 			return kv.Caller{}, err
 		}
-		revision = s.cfg.Store.Auth().Revision()
-		user, ok = s.simpleUser(token)
 	}
-	if !ok {
-		return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
+	if lookUp() {
+		return c, nil
 	}
-	return kv.Caller{Name: user, Revision: revision}, nil
+	return kv.Caller{}, rpctypes.ErrGRPCInvalidAuthToken
 }
 
-// simpleUser returns the user of a simple token. The command that grants the token need not be applied yet. A
-// client gets the token only when that command is committed.
+// simpleUser returns the user of a simple token, for a check against the applied users. The command that grants the
+// token need not be applied yet, unless the log changes users or roles.
 func (s *Server) simpleUser(token string) (user string, ok bool) {
-	tokens := s.cfg.Auth.Tokens
-	if tokens == nil {
-		return "", false
-	}
-	if user, ok = tokens.user(token); ok {
+	if user, ok = s.cfg.Auth.Tokens.user(token); ok {
 		return user, true
 	}
-	secret, _, _ := strings.Cut(token, ".")
-	if index, valid := indexOf(token); valid && !strings.HasPrefix(secret, hashPrefix) {
-		for _, logged := range []string{hashSecret(secret), secret} {
-			if user, ok = s.cfg.Store.PendingLogin(logged, index); ok {
-				return user, true
-			}
-		}
+	if o := s.cfg.Store.AuthOutlook(wholeLog); !o.Changes {
+		return s.simpleUserIn(o, token)
 	}
-	return tokens.user(token) // the command may have been applied meanwhile
+	return "", false
+}
+
+// simpleUserIn returns the user of a simple token in the state that o predicts.
+func (s *Server) simpleUserIn(o kv.AuthOutlook, token string) (user string, ok bool) {
+	if s.cfg.Auth.Tokens == nil {
+		return "", false
+	}
+	secret, suffix, _ := strings.Cut(token, ".")
+	if index, valid := indexOf(token); valid && index > o.Applied && !strings.HasPrefix(secret, hashPrefix) {
+		if user, ok = o.Login(hashSecret(secret) + "." + suffix); ok {
+			return user, true
+		}
+		return o.Login(token)
+	}
+	user, ok = s.cfg.Auth.Tokens.user(token)
+	return user, ok && !o.LogsOut(user)
 }
 
 // commonName returns the common name of the verified client certificate, or "".

@@ -78,39 +78,10 @@ func (s *Server) mayUseOwnState(ctx context.Context) (bool, error) {
 	if !s.hasLeader() {
 		return true, nil
 	}
-	if s.cfg.LeaderAgrees != nil && (s.logKeepsUsers(ctx) || s.cfg.LeaderAgrees(ctx)) {
+	if s.cfg.LeaderAgrees != nil && s.cfg.LeaderAgrees(ctx) {
 		s.confirmed.Store(true)
 	}
 	return s.confirmed.Load(), nil
-}
-
-// logKeepsUsers reports whether this member has all committed entries, and has applied those that change users or
-// credentials. Unlike Config.LeaderAgrees, it doesn't wait for the leader's applier.
-func (s *Server) logKeepsUsers(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.ElectionTimeout/2)
-	defer cancel()
-	h, err := s.cfg.Node.ReadAhead(ctx)
-	return err == nil && h.MembershipApplied && !s.cfg.Store.AuthOutlook().Changes
-}
-
-// maxRenewalDelay is how long a keep-alive stream waits for a member that is catching up, while another member leads.
-const maxRenewalDelay = time.Second
-
-// awaitRenewals waits until a member that was just started can serve a keep-alive stream. While another member
-// leads, the time of the leases runs. The client then soon gets an error, so that it tries another member.
-func (s *Server) awaitRenewals(ctx context.Context) error {
-	if s.caughtUp.Load() || !s.isMember() {
-		return nil
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	timer := time.AfterFunc(maxRenewalDelay, func() {
-		if g := s.cfg.Node.Glance(); g.Leader != 0 && g.Leader != g.Self {
-			cancel()
-		}
-	})
-	defer timer.Stop()
-	return s.toGRPC(s.catchUp(ctx, route.SinceJoin))
 }
 
 // hasLocalState reports whether the store holds a state of the cluster, and at least the one that it held before

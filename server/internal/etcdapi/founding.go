@@ -76,17 +76,6 @@ func (s *Server) holdStream(srv any, stream grpc.ServerStream, info *grpc.Stream
 	return next(srv, stream)
 }
 
-// awaitFirstLeader waits for a leader if this member has just started and has had none yet, and reports
-// whether there is one.
-func (s *Server) awaitFirstLeader(ctx context.Context, method string) bool {
-	if s.caughtUp.Load() || !s.isMember() {
-		return false
-	}
-	ctx, cancel := s.withHoldDeadline(ctx, method)
-	defer cancel()
-	return s.waitUntilReady(ctx) == nil && s.hasLeader()
-}
-
 func (s *Server) isMember() bool { return !s.cfg.Node.Glance().ClusterID.IsZero() }
 
 // withHoldDeadline returns a context that ends when a held request must continue, so that its response

@@ -10,8 +10,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-
-	"github.com/musterhq/muster/kv"
 )
 
 type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
@@ -19,7 +17,7 @@ type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.Lea
 const (
 	// maxKeepAlives is the maximum number of requests of one stream that are handled together.
 	maxKeepAlives = 1000
-	// undecidedRetry is the pause before a renewal is repeated about which the leader couldn't decide.
+	// undecidedRetry is the pause before a renewal is repeated that the leader could neither confirm nor refuse.
 	undecidedRetry = 50 * time.Millisecond
 )
 
@@ -32,7 +30,7 @@ type renewal struct {
 // LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. It responds in the order
 // of the requests. A client renews all its leases on one stream, so requests that
 // arrive while others are in flight are handled together. For the same reason, later
-// requests overtake one about which the leader can't decide yet.
+// requests overtake one that the leader can't decide yet.
 func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 	ctx := stream.Context()
 	requests, received := make(chan renewal, maxKeepAlives), make(chan error, 1)
@@ -105,7 +103,7 @@ func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 // nil, and the caller must use keepAlive.
 func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done bool, err error) {
 	header := s.header()
-	if s.cfg.Store.AuthOutlook().Changes || s.mayUseLeases(stream.Context(), (*kv.Auth).MayWrite, id) != nil {
+	if !s.mayRenewAtOnce(stream.Context(), id) {
 		return false, nil // keepAlive returns the error
 	}
 	ttl, ok := s.cfg.Leases.RenewAtOnce(id)

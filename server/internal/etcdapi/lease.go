@@ -2,11 +2,10 @@ package etcdapi
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
-	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/kv"
@@ -44,7 +43,20 @@ func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) 
 	return write[*pb.LeaseGrantResponse](ctx, s.Server, grant, kv.EncodeLeaseGrant)
 }
 
+// LeaseRevoke implements etcd's Lease.LeaseRevoke. The state machine checks the permission. But the lease can't be
+// renewed while a revocation waits for the applier, so a revocation that will be refused must not enter the log.
 func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	denied := func() bool {
+		return errors.Is(s.mayUseLeases(ctx, (*kv.Auth).MayWrite, r.GetID()), kv.ErrPermissionDenied)
+	}
+	if denied() {
+		if err := s.readIndex(ctx); err != nil {
+			return nil, s.toGRPC(err)
+		}
+		if denied() {
+			return nil, kv.ErrPermissionDenied
+		}
+	}
 	return write[*pb.LeaseRevokeResponse](ctx, s.Server, &pb.LeaseRevokeRequest{ID: r.GetID()}, kv.EncodeLeaseRevoke)
 }
 
@@ -118,33 +130,34 @@ func (s *leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest
 	return resp, nil
 }
 
-// mayRenew returns an error unless the caller may write all keys of the lease. If a command that this member has
-// not applied may take that permission away, mayRenew first waits for the applier.
-func (s *Server) mayRenew(ctx context.Context, lease int64) error {
-	if o := s.cfg.Store.AuthOutlook(); o.Changes && !s.keepsPermission(ctx, o, lease) {
-		if err := s.readIndex(ctx); err != nil {
-			return s.toGRPC(err)
-		}
-	}
-	return s.mayUseLeases(ctx, (*kv.Auth).MayWrite, lease)
+// mayRenewAtOnce reports whether the caller may renew the lease, whether or not the rest of the log is committed.
+func (s *Server) mayRenewAtOnce(ctx context.Context, lease int64) bool {
+	o, later := s.usersAhead(), s.cfg.Store.AuthOutlook(wholeLog)
+	return later.Certain && s.mayRenewIn(ctx, o, lease) == nil && (later.Auth == o.Auth || s.mayRenewIn(ctx, later, lease) == nil)
 }
 
-// keepsPermission reports whether the caller may still renew the lease after the changes of users in the log.
-func (s *Server) keepsPermission(ctx context.Context, o kv.AuthOutlook, lease int64) bool {
-	if !o.Auth.Enabled() {
-		return true
+// mayRenew returns an error unless the caller may write all keys of the lease. It doesn't wait for the applier.
+func (s *Server) mayRenew(ctx context.Context, lease int64) error {
+	if s.mayRenewAtOnce(ctx, lease) {
+		return nil
 	}
-	c, err := s.caller(ctx)
-	md, _ := metadata.FromIncomingContext(ctx)
-	if _, exists := o.Auth.User(c.Name); err != nil || !exists || len(tokenOf(md)) > 0 && slices.Contains(o.LoggedOut, c.Name) {
-		return false
+	o, err := s.usersFor(ctx)
+	if err == nil {
+		err = s.mayRenewIn(ctx, o, lease)
 	}
-	c.Revision = o.Auth.Revision() // a change that doesn't concern the caller must not delay it
-	if o.Auth.MayAdminister(c) == nil {
-		return true
+	return s.toGRPC(err)
+}
+
+// mayRenewIn is like mayRenew for the users that o predicts.
+func (s *Server) mayRenewIn(ctx context.Context, o kv.AuthOutlook, lease int64) error {
+	c, err := s.callerIn(ctx, o)
+	if err != nil {
+		return err
 	}
-	keys, err := s.cfg.Store.LeaseKeys(lease)
-	return err == nil && !slices.ContainsFunc(keys, func(key []byte) bool { return o.Auth.MayWrite(c, key, nil) != nil })
+	if _, exists := o.Auth.User(c.Name); o.Changes && c.Name != "" && !exists {
+		return kv.ErrPermissionDenied // the lease may have keys that are not applied either
+	}
+	return s.mayUseKeysOf(o.Auth, c, (*kv.Auth).MayWrite, lease)
 }
 
 // mayReadLeases returns an error unless the caller may read all keys of the leases.
@@ -152,35 +165,44 @@ func (s *Server) mayReadLeases(ctx context.Context, leases ...int64) error {
 	return s.mayUseLeases(ctx, (*kv.Auth).MayRead, leases...)
 }
 
-// mayUseLeases runs the given permission check on each key attached to the leases. While
-// authentication is enabled, an anonymous caller is refused even if there are no keys.
-func (s *Server) mayUseLeases(ctx context.Context, may func(a *kv.Auth, c kv.Caller, key, end []byte) error, leases ...int64) error {
+// keyCheck is [kv.Auth.MayRead] or [kv.Auth.MayWrite].
+type keyCheck func(a *kv.Auth, c kv.Caller, key, end []byte) error
+
+// mayUseLeases is like mayUseKeysOf for the caller of ctx and the applied users.
+func (s *Server) mayUseLeases(ctx context.Context, may keyCheck, leases ...int64) error {
 	c, err := s.caller(ctx)
 	if err != nil {
 		return s.toGRPC(err)
 	}
 	auth := s.cfg.Store.Auth()
+	if err := s.mayUseKeysOf(auth, c, may, leases...); err != nil {
+		return s.toGRPC(err)
+	}
+	if auth.MayAdminister(c) != nil && s.cfg.Store.Auth().Revision() != auth.Revision() {
+		return kv.ErrAuthOldRevision
+	}
+	return nil
+}
+
+// mayUseKeysOf runs a permission check on each key that is attached to the leases. While authentication is enabled,
+// an anonymous caller is refused even if there are no keys.
+func (s *Server) mayUseKeysOf(auth *kv.Auth, c kv.Caller, may keyCheck, leases ...int64) error {
 	switch {
-	case !auth.Enabled():
+	case auth.MayAdminister(c) == nil:
 		return nil
 	case c == kv.Caller{}:
 		return kv.ErrUserEmpty
-	case auth.MayAdminister(c) == nil:
-		return nil
 	}
 	for _, id := range leases {
 		keys, err := s.cfg.Store.LeaseKeys(id)
 		if err != nil {
-			return s.toGRPC(err)
+			return err
 		}
 		for _, key := range keys {
 			if err := may(auth, c, key, nil); err != nil {
 				return err
 			}
 		}
-	}
-	if s.cfg.Store.Auth().Revision() != auth.Revision() {
-		return kv.ErrAuthOldRevision
 	}
 	return nil
 }

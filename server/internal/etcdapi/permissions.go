@@ -38,11 +38,6 @@ func (s *Server) admitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 	if s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
 	}
-	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
-		if err := s.awaitRenewals(stream.Context()); err != nil {
-			return err
-		}
-	}
 	admit := func() error { return s.admit(stream.Context(), info.FullMethod, nil) }
 	if err := admit(); err != nil {
 		return err
@@ -72,6 +67,9 @@ func (s readmittedStream) RecvMsg(m any) error {
 // has not caught up far enough to check that, or if a migration has not copied the
 // data yet.
 func (s *Server) admit(ctx context.Context, method string, req any) error {
+	if UsesUsersAhead(method) {
+		return s.admitAhead(ctx, method)
+	}
 	if err := s.awaitAuth(ctx); err != nil {
 		return err
 	}

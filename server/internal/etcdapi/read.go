@@ -67,14 +67,3 @@ func (s *Server) readIndex(ctx context.Context) error {
 	_, err := s.cfg.Node.ReadIndex(ctx)
 	return err
 }
-
-// readUsers is like readIndex for a caller that only reads users, roles and tokens. It waits for the applier only
-// if the log changes them.
-func (s *Server) readUsers(ctx context.Context) error {
-	ctx, cancel := s.withRequestTimeout(ctx)
-	defer cancel()
-	if _, err := s.cfg.Node.ReadAhead(ctx); err != nil || !s.cfg.Store.AuthOutlook().Changes {
-		return err
-	}
-	return s.readIndex(ctx)
-}

@@ -68,12 +68,17 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 		return next(ctx)
 	}
 	s.awaitConnected(ctx)
-	if !s.hasLeader() && !s.awaitFirstLeader(ctx, method) {
+	if s.awaitFirstLeader(ctx, method, s.hasLeader); !s.hasLeader() {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
 	rule := route.OfRPC(method, req)
 	if rule.Permission == route.ByRequest && rule.State == route.AnyState {
-		return next(ctx) // locks and elections make calls that require a leader themselves
+		// Locks and elections make calls that require a leader themselves, and return the errors of etcd's client.
+		resp, err := next(ctx)
+		if errors.Is(err, rpctypes.ErrNoLeader) {
+			err = rpctypes.ErrGRPCNoLeader
+		}
+		return resp, err
 	}
 	ctx, end := s.ledCalls.begin(ctx, s.leaderCheckInterval(), s.hasLeader)
 	defer end()
@@ -92,28 +97,48 @@ func (s *Server) requireLeaderStream(srv any, stream grpc.ServerStream, info *gr
 	if !requiresLeader(stream.Context()) || s.cfg.Exempt(info.FullMethod) {
 		return next(srv, stream)
 	}
-	calls, hasLeader, awaitStart := &s.ledCalls, s.hasLeader, s.waitUntilReady
-	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
-		calls, hasLeader, awaitStart = &s.ledRenewals, s.knowsLeader, s.waitUntilLed
+	calls, hasLeader, renews := &s.ledCalls, s.hasLeader, info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName
+	if renews {
+		calls, hasLeader = &s.ledRenewals, s.knowsLeader
 	}
-	if err := awaitStart(stream.Context()); err != nil {
-		return err
+	if !s.isMember() { // this node can't tell whether its cluster has a leader
+		if err := s.await(stream.Context(), s.isMember); err != nil {
+			return s.toGRPC(err)
+		}
 	}
-	if s.awaitConnected(stream.Context()); !hasLeader() {
+	s.awaitConnected(stream.Context())
+	if s.awaitFirstLeader(stream.Context(), info.FullMethod, hasLeader); !hasLeader() {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	ctx, end := calls.begin(stream.Context(), s.leaderCheckInterval(), hasLeader)
 	defer end()
-	err := next(srv, &ledStream{stream, ctx})
+	var err error
+	if !renews { // renewals don't wait for the applier
+		err = s.waitUntilReady(ctx)
+	}
+	if err == nil {
+		err = next(srv, &ledStream{stream, ctx})
+	}
 	if err != nil && lostLeader(ctx) {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return err
 }
 
-// waitUntilLed is like waitUntilReady, but returns as soon as a leader is known. It doesn't wait for the applier.
-func (s *Server) waitUntilLed(ctx context.Context) error {
-	return s.toGRPC(s.await(ctx, func() bool { return s.caughtUp.Load() || s.knowsLeader() }))
+// firstLeaderTimeouts is the number of election timeouts for which calls wait for the first leader of a member.
+const firstLeaderTimeouts = 4
+
+// awaitFirstLeader waits until hasLeader returns true, if this member has not caught up since its start. The time
+// counts from the first call that has to wait, so later calls fail at once if the cluster has no quorum.
+func (s *Server) awaitFirstLeader(ctx context.Context, method string, hasLeader func() bool) {
+	if s.caughtUp.Load() || hasLeader() || !s.isMember() {
+		return
+	}
+	ctx, cancel := s.withHoldDeadline(ctx, method)
+	defer cancel()
+	ctx, cancel = context.WithDeadline(ctx, s.firstLeaderDue())
+	defer cancel()
+	_ = s.await(ctx, hasLeader) // the caller checks again
 }
 
 func (s *Server) waitUntilReady(ctx context.Context) error {

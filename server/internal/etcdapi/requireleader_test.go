@@ -2,6 +2,7 @@ package etcdapi
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,16 +12,12 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestWatchBeforeThereIsALeader: a member that was just started and knows no leader
-// yet lets watches that require one wait. An error would end them.
+// A watch that requires a leader waits on a member that was just started and knows none yet. An error would end it.
 func TestWatchBeforeThereIsALeader(t *testing.T) {
-	begun, asked := make(chan struct{}), make(chan struct{}, 1)
+	begun := make(chan struct{})
 	r := newRig(t, func(c *Config) {
+		c.ElectionTimeout = time.Hour
 		c.Ready = func(ctx context.Context) error {
-			select {
-			case asked <- struct{}{}:
-			default:
-			}
 			select {
 			case <-begun:
 				return nil
@@ -30,12 +27,13 @@ func TestWatchBeforeThereIsALeader(t *testing.T) {
 		}
 	})
 	r.node.loseLeader()
-	c := r.client(t)
-	go func() {
-		<-asked
+	r.api.caughtUp.Store(false)
+	r.api.firstLeaderDue = sync.OnceValue(func() time.Time { // the watch has begun to wait
 		r.node.lost.Store(false)
 		close(begun)
-	}()
+		return time.Now().Add(time.Hour)
+	})
+	c := r.client(t)
 	w := c.Watch(clientv3.WithRequireLeader(testContext(t)), "k", clientv3.WithCreatedNotify())
 	if resp := <-w; !resp.Created || resp.Err() != nil {
 		t.Fatalf("first of the watch: %+v, %v", resp, resp.Err())
@@ -46,8 +44,8 @@ func TestWatchBeforeThereIsALeader(t *testing.T) {
 	}
 }
 
-// TestNoLeaderInTime: after the request timeout, the client gets an error with which
-// it tries another member. The error that there is no leader would end its watch.
+// If a member has a leader but doesn't catch up within the request timeout, the client gets an error with which
+// it tries another member. "no leader" would end its watch.
 func TestNoLeaderInTime(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		c.RequestTimeout = time.Millisecond

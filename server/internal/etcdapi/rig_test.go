@@ -94,10 +94,7 @@ func (n *fakeNode) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 	return index, err
 }
 
-func (n *fakeNode) ReadAhead(ctx context.Context) (cluster.Horizon, error) {
-	index, err := n.ReadIndex(ctx)
-	return cluster.Horizon{Committed: index}, err
-}
+func (n *fakeNode) ReadAhead(ctx context.Context) (uint64, error) { return n.ReadIndex(ctx) }
 
 func (n *fakeNode) Glance() cluster.Glance {
 	s := n.Status()

@@ -30,7 +30,7 @@ type Node interface {
 	Propose(ctx context.Context, command []byte) (statemachine.Result, error)
 	Commit(ctx context.Context, command []byte) (uint64, error)
 	ReadIndex(ctx context.Context) (uint64, error)
-	ReadAhead(ctx context.Context) (cluster.Horizon, error)
+	ReadAhead(ctx context.Context) (uint64, error)
 	Status() *cluster.Status
 	Glance() cluster.Glance
 	Why() []event.Reason
@@ -53,8 +53,7 @@ type Store interface {
 	WatchStats() kv.WatchStats
 	LeaseKeys(id int64) ([][]byte, error)
 	Auth() *kv.Auth
-	AuthOutlook() kv.AuthOutlook
-	PendingLogin(simpleToken string, index uint64) (user string, ok bool)
+	AuthOutlook(through uint64) kv.AuthOutlook
 	Migration() *migrationstate.Record
 	Alarms() []*pb.AlarmMember
 	HashContent(ctx context.Context) (sum uint32, rev int64, err error)
@@ -151,17 +150,19 @@ type Config struct {
 type Server struct {
 	cfg Config
 
-	secret      string // identifies requests that the process sends to itself; see OnBehalf
-	start       startState
-	caughtUp    atomic.Bool
-	confirmed   atomic.Bool   // this member was found to have the current users; see mayUseOwnState
-	authEnabled chan struct{} // closed by EnableAuth
-	passwords   *budget.Slots
-	rootHash    func() []byte       // returns the hash of Authentication.RootPassword
-	held        *semaphore.Weighted // the memory of requests that wait in holdUntilMember
-	ledCalls    ledCalls
-	ledRenewals ledCalls                      // the keep-alive streams; see knowsLeader
-	lastEvents  atomic.Pointer[encodedEvents] // sent last on any watch stream
+	secret         string // identifies requests that the process sends to itself; see OnBehalf
+	start          startState
+	caughtUp       atomic.Bool
+	confirmed      atomic.Bool   // this member was found to have the current users; see mayUseOwnState
+	readThrough    atomic.Uint64 // the highest index that readUsers has got, or 0
+	authEnabled    chan struct{} // closed by EnableAuth
+	passwords      *budget.Slots
+	rootHash       func() []byte       // returns the hash of Authentication.RootPassword
+	held           *semaphore.Weighted // the memory of requests that wait in holdUntilMember
+	firstLeaderDue func() time.Time    // returns when the calls stop waiting for the first leader
+	ledCalls       ledCalls
+	ledRenewals    ledCalls                      // the keep-alive streams; see knowsLeader
+	lastEvents     atomic.Pointer[encodedEvents] // sent last on any watch stream
 
 	pageBytesPerKey atomic.Int64 // the most that a key has needed in recent pages of lists
 
@@ -190,8 +191,9 @@ func New(cfg Config) *Server {
 	}
 	return &Server{
 		cfg: cfg, secret: rand.Text(), start: newStartState(cfg.Node.Status()),
-		rootHash:  sync.OnceValue(cfg.Auth.hashRootPassword),
-		passwords: newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
+		firstLeaderDue: sync.OnceValue(func() time.Time { return time.Now().Add(firstLeaderTimeouts * cfg.ElectionTimeout) }),
+		rootHash:       sync.OnceValue(cfg.Auth.hashRootPassword),
+		passwords:      newPasswordSlots(), ending: make(chan struct{}), authEnabled: make(chan struct{}),
 		snapshots: make(chan struct{}, maxSnapshots), snapshotTimeout: defaultSnapshotTimeout,
 		snapshotLimit: newSnapshotLimit(cfg.SnapshotBytesPerSecond), held: semaphore.NewWeighted(maxHeldBytes),
 	}

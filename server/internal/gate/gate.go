@@ -48,7 +48,7 @@ var (
 		"muster: the authority of this connection's client certificate was retired, or its token was revoked or has expired")
 )
 
-// Users is the server of the etcd API. Package etcdapi documents its methods.
+// Users describes the users of the etcd API. Package etcdapi documents its methods.
 type Users interface {
 	KnowsUsers() bool
 	AuthEnabled() bool
@@ -56,6 +56,11 @@ type Users interface {
 	AwaitUsers(ctx context.Context) error
 	SyncUsers(ctx context.Context) error
 	LoggedIn(ctx context.Context) (bool, error)
+}
+
+// HTTPUsers is [Users] for requests over HTTP too.
+type HTTPUsers interface {
+	Users
 	LoggedInHTTP(r *http.Request) (bool, error)
 }
 
@@ -70,9 +75,12 @@ type Gate struct {
 	// Trusts reports whether the last certificate of a verified chain is still trusted.
 	Trusts      func(root *x509.Certificate) bool
 	Revocations Revocations
-	Users       Users
-	Gateway     *gateway.Gateway
-	Clock       clock.Clock // decides when certificates expire
+	Users       HTTPUsers
+	// UsersAhead replaces Users for the gRPC methods that don't wait for the applier, for which UsesAhead returns true.
+	UsersAhead Users
+	UsesAhead  func(method string) bool
+	Gateway    *gateway.Gateway
+	Clock      clock.Clock // decides when certificates expire
 
 	conns  sync.Map                  // from budget.Conn to *admitted
 	synced atomic.Pointer[time.Time] // when syncIfStale has begun its last successful wait
@@ -90,20 +98,21 @@ type admitted struct {
 func userOf(chains [][]*x509.Certificate) string { return chains[0][0].Subject.CommonName }
 
 // suffices reports whether a verified certificate admits requests that have no password.
-func (g *Gate) suffices(chains [][]*x509.Certificate) bool {
+func suffices(users Users, chains [][]*x509.Certificate) bool {
 	if len(chains) == 0 {
 		return false
 	}
 	// Root exists whenever authentication is enabled. So its certificate also reaches a node that has no users yet.
-	return userOf(chains) == "root" || g.Users.KnowsUsers() && (!g.Users.AuthEnabled() || g.Users.HasUser(userOf(chains)))
+	return userOf(chains) == "root" || users.KnowsUsers() && (!users.AuthEnabled() || users.HasUser(userOf(chains)))
 }
 
-// stillValid reports whether a connection may stay open.
+// stillValid reports whether a connection may stay open. The newest users that this member knows decide.
 func (g *Gate) stillValid(a *admitted) bool {
 	if len(a.chains) == 0 {
-		return g.Users.AuthEnabled()
+		return g.UsersAhead.AuthEnabled()
 	}
-	return g.checkChains(a.chains) == nil && !g.Revocations.Revoked(a.chains[0][0]) && (!a.asUser.Load() || g.suffices(a.chains))
+	return g.checkChains(a.chains) == nil && !g.Revocations.Revoked(a.chains[0][0]) &&
+		(!a.asUser.Load() || suffices(g.UsersAhead, a.chains))
 }
 
 // checkChains returns an error if a client certificate that was verified in the handshake is no longer valid.
@@ -133,7 +142,9 @@ func (g *Gate) checkCertificate(ctx context.Context, chains [][]*x509.Certificat
 }
 
 // admit returns an error unless the client has a valid certificate that suffices, or loggedIn returns true.
-func (g *Gate) admit(ctx context.Context, conn budget.Conn, state *tls.ConnectionState, loggedIn func() (bool, error)) error {
+func (g *Gate) admit(
+	ctx context.Context, users Users, conn budget.Conn, state *tls.ConnectionState, loggedIn func() (bool, error),
+) error {
 	if state == nil {
 		return nil
 	}
@@ -144,12 +155,12 @@ func (g *Gate) admit(ctx context.Context, conn budget.Conn, state *tls.Connectio
 			return err
 		}
 	}
-	if len(chains) > 0 && !g.suffices(chains) {
-		if err := g.Users.AwaitUsers(ctx); err != nil {
+	if len(chains) > 0 && !suffices(users, chains) {
+		if err := users.AwaitUsers(ctx); err != nil {
 			return err
 		}
 	}
-	if g.suffices(chains) {
+	if suffices(users, chains) {
 		g.track(conn, chains, true)
 		return nil
 	}
@@ -160,16 +171,16 @@ func (g *Gate) admit(ctx context.Context, conn budget.Conn, state *tls.Connectio
 	case ok:
 		g.track(conn, chains, false)
 		return nil
-	case len(chains) == 0 && g.Users.AuthEnabled():
+	case len(chains) == 0 && users.AuthEnabled():
 		return errNoCredentials
 	case len(chains) == 0:
 		return errNoCertificate
 	}
 	// The user may have just been added through another member.
-	if err := g.Users.SyncUsers(ctx); err != nil {
+	if err := users.SyncUsers(ctx); err != nil {
 		return err
 	}
-	if !g.suffices(chains) {
+	if !suffices(users, chains) {
 		return status.Errorf(codes.Unauthenticated,
 			"muster: the client certificate is for the user %q, who does not exist; root adds users with `muster user add`", userOf(chains))
 	}
@@ -178,9 +189,9 @@ func (g *Gate) admit(ctx context.Context, conn budget.Conn, state *tls.Connectio
 }
 
 // mayLogIn reports whether a client without a certificate may send a password.
-func (g *Gate) mayLogIn(ctx context.Context) (bool, error) {
-	err := g.Users.AwaitUsers(ctx)
-	return err == nil && g.Users.AuthEnabled(), err
+func mayLogIn(ctx context.Context, users Users) (bool, error) {
+	err := users.AwaitUsers(ctx)
+	return err == nil && users.AuthEnabled(), err
 }
 
 // track registers a connection for the checks of Run. See [admitted] for the arguments.
@@ -244,17 +255,21 @@ func (g *Gate) admitCall(ctx context.Context, method string) error {
 	if permission == route.Public {
 		return nil
 	}
+	var users Users = g.Users
+	if g.UsesAhead(method) {
+		users = g.UsersAhead
+	}
 	loggedIn := func() (bool, error) {
 		if permission == route.Login {
-			return g.mayLogIn(ctx)
+			return mayLogIn(ctx, users)
 		}
-		return g.Users.LoggedIn(ctx)
+		return users.LoggedIn(ctx)
 	}
 	conn, state, err := g.connectionOf(ctx)
 	if err != nil {
 		return err
 	}
-	return g.admit(ctx, conn, state, loggedIn)
+	return g.admit(ctx, users, conn, state, loggedIn)
 }
 
 // connectionOf returns the client's connection for a gRPC call. The state is nil if the connection has no TLS.
@@ -280,10 +295,10 @@ func (g *Gate) AdmitHTTP(r *http.Request, to route.Route) (done func(), err erro
 		return func() {}, nil
 	}
 	conn := budget.HTTPClient(r).Conn
-	err = g.admit(r.Context(), conn, r.TLS, func() (bool, error) {
+	err = g.admit(r.Context(), g.Users, conn, r.TLS, func() (bool, error) {
 		switch to.Permission {
 		case route.Login:
-			return g.mayLogIn(r.Context())
+			return mayLogIn(r.Context(), g.Users)
 		case route.Certificate:
 			return false, nil // a password can't replace the certificate, or its user
 		}

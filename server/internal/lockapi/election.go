@@ -22,7 +22,8 @@ type electionService struct {
 // become the leader. The caller leads as long as the returned key exists.
 func (s *electionService) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (*v3electionpb.CampaignResponse, error) {
 	ctx = s.onBehalf(ctx)
-	session, err := s.session(ctx, r.GetLease())
+	session, done, err := s.waitingSession(ctx, r.GetLease())
+	defer done()
 	if err != nil {
 		return nil, err
 	}

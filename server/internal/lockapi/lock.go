@@ -16,7 +16,8 @@ type lockService struct {
 // The caller holds it as long as the returned key exists.
 func (s *lockService) Lock(ctx context.Context, r *v3lockpb.LockRequest) (*v3lockpb.LockResponse, error) {
 	ctx = s.onBehalf(ctx)
-	session, err := s.session(ctx, r.GetLease())
+	session, done, err := s.waitingSession(ctx, r.GetLease())
+	defer done()
 	if err != nil {
 		return nil, err
 	}

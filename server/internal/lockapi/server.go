@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 )
 
 // Server implements both services. Its methods are safe for concurrent use.
@@ -45,8 +46,24 @@ const noLease = -1
 // its lease alive, or the lease expires. For lease 0 it grants a new lease of
 // 60 seconds.
 func (s *Server) session(ctx context.Context, lease int64) (*concurrency.Session, error) {
-	session, err := concurrency.NewSession(s.client,
-		concurrency.WithLease(clientv3.LeaseID(lease)), concurrency.WithContext(ctx))
+	return newSession(ctx, s.client, lease)
+}
+
+// waitingSession is like session for a request that waits for a lock or an election. The caller must call done.
+//
+// If the wait fails, package concurrency deletes the caller's key with the context of the session's client. That
+// context outlives the request, but needs its metadata: the user, and whether to fail at once without a leader.
+func (s *Server) waitingSession(ctx context.Context, lease int64) (_ *concurrency.Session, done func(), _ error) {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	cleanup, done := context.WithCancel(metadata.NewOutgoingContext(s.client.Ctx(), md))
+	c := clientv3.NewCtxClient(cleanup)
+	c.KV, c.Lease, c.Watcher = s.client.KV, s.client.Lease, s.client.Watcher
+	session, err := newSession(ctx, c, lease)
+	return session, done, err
+}
+
+func newSession(ctx context.Context, c *clientv3.Client, lease int64) (*concurrency.Session, error) {
+	session, err := concurrency.NewSession(c, concurrency.WithLease(clientv3.LeaseID(lease)), concurrency.WithContext(ctx))
 	if err == nil {
 		session.Orphan()
 	}

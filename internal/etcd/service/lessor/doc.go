@@ -44,9 +44,9 @@
 // # A busy applier
 //
 // One command can keep the applier busy for longer than a TTL, so renewals never wait for it.
-// The leader has a quorum confirm it without applying the read index, and asks the store what
-// the commands in its log will make of the lease (kv.Store.LeaseOutlook). If only applying them
-// can tell, the lease is extended but the renewal is not acknowledged yet. A new leader that is
+// The leader has a quorum confirm it without applying the read index, and the store predicts
+// the state of the lease from the commands in the log (kv.Store.LeaseOutlook). If that is not
+// possible, the lease is extended but the renewal is not acknowledged yet. A new leader that is
 // still applying acknowledges renewals in the same way. It counts no time until it has taken
 // the leases over, and then gives each its whole TTL.
 //

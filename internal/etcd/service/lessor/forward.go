@@ -22,6 +22,9 @@ const (
 	leftRequest  = 'l'
 
 	maxRenewals = 10_000 // in one request
+	// maxAskingLeft limits the leftRequests in flight. They wait for the leader's applier, and a member handles only
+	// 64 requests of a peer at a time. Without a limit, it would refuse the renewals.
+	maxAskingLeft = 32
 )
 
 var errInvalidRequest = errors.New("leases: invalid request")
@@ -100,6 +103,10 @@ func (k *Keeper) cancelIfReplaced(leader cluster.NodeID, cancel func()) (stop fu
 }
 
 func (k *Keeper) askLeft(ctx context.Context, leader cluster.NodeID, id int64) (left, granted int64, o Outcome, err error) {
+	if err := k.askingLeft.Acquire(ctx, 1); err != nil {
+		return 0, 0, Retry, err
+	}
+	defer k.askingLeft.Release(1)
 	b, err := k.ask(ctx, leader, leftRequest, []int64{id}, 17)
 	if err != nil {
 		return 0, 0, Retry, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
@@ -29,7 +30,7 @@ type Node interface {
 	service.Proposer
 	Commit(ctx context.Context, command []byte) (uint64, error)
 	ReadIndex(ctx context.Context) (uint64, error)
-	ReadAhead(ctx context.Context) (cluster.Horizon, error)
+	ReadAhead(ctx context.Context) (uint64, error)
 	Glance() cluster.Glance
 	Status() *cluster.Status
 	Ask(ctx context.Context, to cluster.NodeID, request []byte) ([]byte, error)
@@ -56,6 +57,8 @@ type Keeper struct {
 	lessor  *Lessor
 	forward forwarder
 
+	askingLeft *semaphore.Weighted // see maxAskingLeft
+
 	ctx    context.Context
 	cancel context.CancelFunc
 	mu     sync.Mutex // held to add goroutines to group
@@ -72,6 +75,7 @@ func NewKeeper(cfg Config) *Keeper {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	k := &Keeper{cfg: cfg, lessor: New(Options{CheckpointInterval: cfg.CheckpointInterval})}
+	k.askingLeft = semaphore.NewWeighted(maxAskingLeft)
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }

@@ -42,6 +42,10 @@ type Lessor struct {
 	confirmation confirmation
 	pausedAt     time.Time // later time doesn't count; zero unless the leader waits for a quorum
 
+	// The leases with a checkpoint that were renewed in renewedTerm, before the leases were taken over.
+	renewedEarly map[int64]bool
+	renewedTerm  uint64
+
 	term     uint64           // for which the leases were taken over
 	leases   map[int64]*lease // nil if they were not taken over
 	clockAt  time.Time        // when the clock was read last
@@ -152,7 +156,11 @@ func (l *Lessor) LeasesReplaced(all []kv.Lease) {
 	l.readClockLocked()
 	for _, x := range all {
 		l.addLocked(x, false)
+		if l.renewedTerm == l.term && l.renewedEarly[x.ID] { // the reset of its checkpoint may not be applied yet
+			l.extendLocked(l.leases[x.ID], x.TTL, 0)
+		}
 	}
+	l.renewedEarly = nil
 }
 
 // LeaseGranted implements kv.LeaseFollower.

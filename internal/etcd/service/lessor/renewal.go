@@ -52,7 +52,7 @@ const (
 type Leadership struct {
 	Term  uint64
 	Leads bool
-	// Outlook returns what a lease will be when the member has applied its log; see [kv.Store.LeaseOutlook].
+	// Outlook predicts the state of a lease after the member has applied its log; see [kv.Store.LeaseOutlook].
 	Outlook func(id int64) kv.LeaseOutlook
 }
 
@@ -84,8 +84,16 @@ func (r *Renewal) Next(now Leadership) (s Step, command []byte, err error) {
 		r.noteReset(now)
 	}
 	r.results, r.reset, r.resetSeq = r.l.renew(r.term, r.ids)
+	var uncounted []int64 // leases with a checkpoint whose time the lessor doesn't count yet
 	for i, id := range r.ids {
-		r.results[i] = withOutlook(r.results[i], now.Outlook(id))
+		o := now.Outlook(id)
+		if r.results[i].Outcome == NotFound && o.Certain && o.Exists && o.Remaining != 0 {
+			uncounted = append(uncounted, id)
+		}
+		r.results[i] = withOutlook(r.results[i], o)
+	}
+	if r.reset == nil && len(uncounted) > 0 {
+		r.reset, r.resetSeq = r.l.renewEarly(r.term, uncounted)
 	}
 	if r.reset == nil || proposed {
 		return Done, nil, nil
@@ -115,7 +123,7 @@ func (r *Renewal) noteReset(now Leadership) {
 	}
 }
 
-// withOutlook corrects a result of the lessor, which knows only applied commands, by the rest of the log.
+// withOutlook combines a result of the lessor, which knows only applied commands, with the rest of the log.
 //
 // The outlook must be newer than the result. A lease that the lessor doesn't count, but that exists afterwards,
 // gets its whole TTL when the lessor learns of it. In the other order, the lease could have expired in between.
@@ -128,7 +136,7 @@ func withOutlook(r Result, o kv.LeaseOutlook) Result {
 	case r.Outcome == Retry:
 		return r
 	case r.Outcome == NotFound && o.Remaining != 0:
-		return Result{Outcome: Retry} // the checkpoint can be reset only after the leases are taken over
+		return Result{Outcome: Retry} // the checkpoint must be reset first
 	}
 	return Result{Found, o.TTL}
 }
@@ -199,6 +207,26 @@ func (l *Lessor) renewLocked(ids []int64) (results []Result, reset *pb.LeaseChec
 		reset.Checkpoints = append(reset.Checkpoints, &pb.LeaseCheckpoint{ID: id})
 	}
 	return results, reset, l.seq
+}
+
+// renewEarly renews leases with a checkpoint at a leader that has not taken the leases over yet: they will get their
+// whole TTL then. It returns the command that resets their checkpoints, as renew does, or nil if it is too late.
+func (l *Lessor) renewEarly(term uint64, ids []int64) (reset *pb.LeaseCheckpointRequest, seq uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.leases != nil && l.term == term || term < l.renewedTerm {
+		return nil, 0
+	}
+	if l.renewedEarly == nil || term != l.renewedTerm {
+		l.renewedEarly, l.renewedTerm = map[int64]bool{}, term
+	}
+	reset = &pb.LeaseCheckpointRequest{}
+	for _, id := range ids {
+		l.renewedEarly[id] = true
+		reset.Checkpoints = append(reset.Checkpoints, &pb.LeaseCheckpoint{ID: id})
+	}
+	l.seq++
+	return reset, l.seq
 }
 
 func (l *Lessor) isExpiredLocked(e *lease) bool { return e.revoking || e.deadline <= l.now }

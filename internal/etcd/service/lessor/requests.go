@@ -16,7 +16,7 @@ const (
 	retryInterval = 50 * time.Millisecond
 	// leaderTimeout limits one attempt to ask the leader, or a quorum in advance.
 	leaderTimeout = 3 * time.Second
-	// maxUndecided is how long Renew delays other leases for one about which the leader can't decide yet.
+	// maxUndecided is how long Renew delays other leases for one that the leader can't decide yet.
 	maxUndecided = 2 * retryInterval
 )
 
