@@ -160,7 +160,7 @@ slow: ## the tests with real processes that are too slow for `go test ./...`
 
 .PHONY: virtual-drill
 virtual-drill: ## 200 runs of whole servers through overlapping faults, in virtual time (DRILL='-for 48h' runs more)
-	TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 -v ./cmd/muster/drill $(DRILL)
+	cd cmd/muster/drill && TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 $(DRILL)
 
 .PHONY: advice
 advice: ## follow each piece of advice of `muster why` (the quick tests follow a quarter)
@@ -209,7 +209,7 @@ IN_ONE_PIECE := $(if $(filter output-sync,$(.FEATURES)),--output-sync=target)
 # The tests of `make crash` are a part of `make test`. `make lint` runs go vet, so the other
 # targets leave it out.
 .PHONY: check
-check: ## every kind of check: tests, race detector, mutants, etcd, lint, fuzz, simulator, explorer
+check: ## every kind of check: tests, race detector, mutants, etcd, lint, fuzz, simulator, explorer, drill
 	$(MAKE) --no-print-directory build
 	$(MAKE) --no-print-directory $(IN_ONE_PIECE) -j 2 check-tests check-search
 
@@ -236,6 +236,7 @@ check-search: ## the part of `make check` that computes all the time, at low pri
 	nice $(MAKE) --no-print-directory advice
 	nice $(MAKE) --no-print-directory sim
 	nice $(MAKE) --no-print-directory explore
+	nice $(MAKE) --no-print-directory virtual-drill
 
 .PHONY: release
 release: ## build all files of a release in dist/ (needs goreleaser, syft and helm; QUICK=1 builds only linux/amd64)

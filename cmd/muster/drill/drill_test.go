@@ -62,7 +62,7 @@ func TestDrill(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	t.Log(&total)
+	fmt.Print(&total)
 	if missing := total.reached.missing(); len(missing) > 0 && total.runs.Load() >= fullRuns && *with == "" && *size == 0 {
 		t.Errorf("no run has reached: %s", strings.Join(missing, "; "))
 	}

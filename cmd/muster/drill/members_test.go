@@ -95,7 +95,8 @@ func (m *member) supervise() {
 		m.Config = cfg
 		m.Launch()
 		m.mu.Unlock()
-		if err != nil && !errors.Is(err, syscall.ENOSPC) || cfgErr != nil {
+		// A server may fail to start on a full disk, and to stop in time on a stalled one.
+		if err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, muster.ErrStalled) || cfgErr != nil {
 			m.run.fail("%s has ended: %v", m.Name, errors.Join(err, cfgErr))
 		} else if err != nil {
 			sleep(m.run.ctx, time.Second)
@@ -150,11 +151,11 @@ func (m *member) config() (server.Config, error) {
 		if err != nil {
 			return server.Config{}, err
 		}
-		node := flags.NodeConfig()
-		result.Configure(node)
-		node.Policy.AllVote, node.Policy.ListedOnly = true, true
+		cfg := flags.NodeConfig()
+		result.Configure(cfg)
+		cfg.Policy.AllVote, cfg.Policy.ListedOnly = true, true
 		if result.Existing {
-			node.Single, node.JoinOnly = false, true
+			cfg.Single, cfg.JoinOnly = false, true
 		}
 	} else if err := set.Parse(m.musterArgs()); err != nil {
 		return server.Config{}, err

@@ -49,21 +49,20 @@ func stallApplyUnderLease(e *episode, d dice) bool {
 	return true
 }
 
-// stopMajority stops all members but one. A request that requires a leader must then fail soon, whether it
-// arrives before the member has noticed the loss or afterwards.
+// stopMajority kills all members but one, or cuts them off from that one. A request that requires a leader
+// must then fail soon, whether it arrives before the member has noticed the loss or afterwards.
 func stopMajority(e *episode, d dice) bool {
 	survivor, kill := e.target(d), d.percent(50)
 	if e.voters < 3 || errorOf(e.root.read(e.ctx, survivor, allKeys(0))) != nil { // the read logs in
 		return false
 	}
-	e.say("all members but %s stop", survivor.Name)
+	e.say("%s loses all other members; they are killed: %v", survivor.Name, kill)
 	for _, m := range e.others(survivor) {
-		defer m.hold()()
 		if kill {
+			defer m.hold()()
 			m.Kill()
 		} else {
 			defer e.cutOff(m, []*member{survivor}, true, true)()
-			m.Kill()
 		}
 	}
 	ctx := metadata.AppendToOutgoingContext(e.ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
