@@ -64,6 +64,7 @@ func damageFile(e *episode, d dice) bool {
 	}
 	e.say("on %s, %s %s at %d of %d", m.Name, kind, strings.TrimPrefix(name, servertest.DataDir+"/"), at, used(content))
 	m.replaceDisk(disk.Crash(crashfs.All, 0))
+	e.scrubWithin.Store(int64(3 * time.Second)) // the scrub runs after each start
 	return true
 }
 
@@ -90,12 +91,14 @@ func damageTableInUse(e *episode, d dice) bool {
 	e.destroyed.Store(true)
 	e.say("on %s, which is running, a bit flips at %d of %d in %s", m.Name, at, len(content), path.Base(name))
 	disk.WriteFile(name, content)
+	e.scrubWithin.Store(int64(70 * time.Second)) // by default, the scrub runs once a minute
 	req, s := allKeys(0), m.Server()
 	req.Serializable = true
 	_ = within(e.ctx, 5*time.Second, func(ctx context.Context) error {
 		_, err := e.root.read(ctx, m, req)
 		if errors.Is(err, rpctypes.ErrGRPCStopped) {
 			e.reach(readDamage)
+			e.scrubWithin.Store(int64(3 * time.Second))
 			if errorOf(e.root.get(ctx, m, "/readyz")) == nil && m.Server() == s {
 				e.fail("%s is ready after a read has failed with: %v", m.Name, err)
 			}

@@ -37,6 +37,7 @@ type episode struct {
 	mustKeep      atomic.Int64 // even so, the writes up to this revision must be there after the healing
 	powerFailed   atomic.Bool  // a member may have forgotten which entries are committed
 	destroyed     atomic.Bool  // a disk was damaged, wiped or put back
+	scrubWithin   atomic.Int64 // the duration in which the scrub finds damage that no request has met
 	reformed      atomic.Bool  // the operator has re-formed the cluster around one member
 }
 
@@ -55,6 +56,10 @@ func (r *run) playEpisode() {
 	}
 	playing.Wait()
 	e.heal()
+	if d := time.Duration(e.scrubWithin.Load()); d > 0 && e.ctx.Err() == nil {
+		e.sleepQuietly(d)
+		e.heal()
+	}
 	e.checkKeptWrites()
 	if !r.record.abandoned() {
 		r.episode.Store(&episode{run: r, voters: r.voters()})
