@@ -284,8 +284,9 @@ func TestStalledSnapshotSaveDoesNotKeepTheDiskFull(t *testing.T) {
 // A program that is filling the disk would take the space.
 func TestRestartKeepsTheReserveFiles(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
-		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(40<<20, 0) })[0]
+		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(40<<20, 400) })[0]
 		time.Sleep(2 * time.Second)
+		// The empty files that hold inodes have the highest numbers, so a file that is written again gets a new name.
 		list := func() []string {
 			names, _ := h.Disk().List(servertest.DataDir + "/reserve")
 			return slices.Sorted(slices.Values(names))

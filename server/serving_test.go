@@ -112,7 +112,9 @@ func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
 					if role == "follower" {
 						stalled, working = working, stalled
 					}
-					watch, err := pb.NewWatchClient(stalled.Conn()).Watch(t.Context())
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					watch, err := pb.NewWatchClient(stalled.Conn()).Watch(ctx)
 					if err != nil {
 						t.Fatal(err)
 					}
