@@ -82,7 +82,8 @@ func (lt *leaseTest) stall(hosts ...*servertest.Host) (resume func()) {
 	for _, h := range hosts {
 		h.SetApplyDelay(time.Hour)
 	}
-	lt.send(func(conn *grpc.ClientConn) { pb.NewKVClient(conn).Put(lt.root, &pb.PutRequest{Key: []byte("slow")}) })
+	root := lt.root // the test may log in again while the put waits
+	lt.send(func(conn *grpc.ClientConn) { pb.NewKVClient(conn).Put(root, &pb.PutRequest{Key: []byte("slow")}) })
 	return func() {
 		for _, h := range hosts {
 			h.SetApplyDelay(0)

@@ -89,7 +89,7 @@ func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
 			continue
 		}
 		if !wire.HasCommands(data) {
-			if c, err := wire.DecodeUpdate(data); err == nil && c.Keyring != nil && c.Require == nil && len(c.Steps)+len(c.Policy) == 0 {
+			if c, err := wire.DecodeUpdate(data); err == nil && changesOnlyKeyring(c) {
 				p.keyrings = append(p.keyrings, loggedKeyring{c.Keyring, index})
 			}
 			continue
@@ -108,6 +108,11 @@ func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
 		clear(p.commands)
 		p.commands = p.commands[:0]
 	}
+}
+
+// changesOnlyKeyring reports whether c changes the keyring and nothing else. The replica refuses a mixed change.
+func changesOnlyKeyring(c wire.Change) bool {
+	return c.Keyring != nil && c.Require == nil && len(c.Steps)+len(c.Policy) == 0
 }
 
 // expectCommit records that a call of Commit waits for the command with the given sequence number.
