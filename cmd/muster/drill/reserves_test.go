@@ -64,7 +64,7 @@ func fillDiskOfOneMember(e *episode, d dice) bool {
 // are refused. A snapshot must then be saved, and etcd's runbook must make room, on the same disks.
 func fillDiskWithHistory(e *episode, d dice) bool {
 	const room, valueBytes = 24 << 20, 200 << 10
-	inodes := pick[int64](d, 10_000, 10_000, 100)
+	inodes := pick[int64](d, 10_000, 10_000, 30)
 	for _, m := range e.all() {
 		bytesUsed, inodesUsed := m.Disk().Used()
 		m.SetCapacity(bytesUsed+room, inodesUsed+inodes)
