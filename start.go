@@ -107,6 +107,19 @@ func (s *starting) undo() {
 	}
 }
 
+// warnOfDoubt logs a warning if the log may have lost entries at its end.
+func (s *starting) warnOfDoubt() {
+	log := s.disk.Log
+	if log == nil || log.Doubt() == (raftlog.Doubt{}) {
+		return
+	}
+	text := "the log ended in an incomplete record, which was dropped; that is normal after a crash during a write"
+	if log.Doubt().Damaged {
+		text = "the end of the log is damaged, and may have held acknowledged writes; if no leader is elected, run `muster why`"
+	}
+	s.cfg.Logger.Warn(text, "last_index", log.LastIndex())
+}
+
 func (s *starting) start() (*Node, error) {
 	cfg, limit := s.cfg, logLimit(s.cfg, s.fs)
 	s.cfg.SnapshotLogBytes = min(cfg.SnapshotLogBytes, limit)
@@ -122,13 +135,7 @@ func (s *starting) start() (*Node, error) {
 		return nil, err
 	}
 	s.closers = append(s.closers, s.disk)
-	if s.disk.TornLog && s.disk.Log.Doubt().Damaged {
-		cfg.Logger.Warn("the end of the log is damaged, and may have held acknowledged writes; if no leader is elected, run `muster why`",
-			"last_index", s.disk.Log.LastIndex())
-	} else if s.disk.TornLog {
-		cfg.Logger.Warn("the log ended in an incomplete record, which was dropped; that is normal after a crash during a write",
-			"last_index", s.disk.Log.LastIndex())
-	}
+	s.warnOfDoubt()
 	if cfg.PinFile != "" {
 		if s.disk.Pin, err = datadir.OpenPin(s.fs, cfg.PinFile); err != nil {
 			return nil, err

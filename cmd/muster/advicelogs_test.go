@@ -30,9 +30,17 @@ var logAdvice = []adviceCase{
 		if out := w.run("n1", "recover inspect --data-dir "+w.path("n1")); !strings.Contains(out, "keep the data directory of n3") {
 			w.t.Errorf("inspect does not name the member to keep:\n%s", out)
 		}
+		if out := w.run("n3", "recover inspect --data-dir "+w.path("n3")); !strings.Contains(out, "Keep this member") {
+			w.t.Errorf("inspect does not say that this is the member to keep:\n%s", out)
+		}
 		w.follow("n3", "muster recover force-new")
 		w.start("n3")
 		w.rejoin("n1 n2")
+	}, "on another member instead": func(w *world) {
+		w.stop("n1 n2 n3")
+		w.follow("n1", "muster recover force-new --outdated")
+		w.start("n1")
+		w.rejoin("n2 n3")
 	}}},
 	{"LogNotKept", "n1", func(w *world) { outrunsJoiner(w, diskFault{}) }, steps{
 		"raise --snapshot-send-rate":    starts("n1", "--snapshot-send-rate=100000000"),

@@ -43,7 +43,9 @@ var (
 			"where the log is now committed up to index {their last}",
 		"keep the data directory of {keep}. Start any member that is down, because it may have more. Then stop all members, "+
 			"run `muster recover force-new --data-dir DIR --cluster {cluster name}` on {keep}, and start it. Move the data "+
-			"directories of the others aside, because they hold what was written since, and start each with "+emptyAndJoin)
+			"directories of the others aside, because they hold what was written since, and start each with "+emptyAndJoin+
+			". Only if the data directory of {keep} is lost, run "+
+			"`muster recover force-new --outdated --data-dir DIR --cluster {cluster name}` on another member instead")
 	DataDiffers = reason[func(member string) Reason](event.CodeDataDiffers,
 		"the data of {member} differs from that of the other members, so its clients may read wrong values",
 		"make sure that the other voters run and are a majority, and add voters first if they are not; then stop "+
