@@ -50,9 +50,9 @@ type Inspection struct {
 	// repair needs entries that the state machine lacks, Start fails; see [OpenRemains].
 	Damage string `json:"damage,omitempty"`
 
-	// HasLostWrites is true if the cluster has stopped because other members have lost acknowledged writes, and
+	// BestCopy is true if the cluster has stopped because other members have lost acknowledged writes, and
 	// this member is the one to keep.
-	HasLostWrites bool `json:"has_lost_writes,omitempty"`
+	BestCopy bool `json:"best_copy,omitempty"`
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -67,11 +67,11 @@ func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrit
 
 // Compare returns a positive number if r is the better member to re-form the cluster
 // around, because its log is more up to date (Raft thesis, section 3.6.1). Within a generation,
-// HasLostWrites and LacksWrites count for more than the logs.
+// BestCopy and LacksWrites count for more than the logs.
 func (r *Inspection) Compare(o *Inspection) int {
 	rank := func(r *Inspection) int {
 		switch {
-		case r.HasLostWrites:
+		case r.BestCopy:
 			return 1
 		case r.LacksWrites():
 			return -1

@@ -10,7 +10,7 @@ import (
 func TestInspectionCompare(t *testing.T) {
 	reports := []muster.Inspection{
 		{LastTerm: 2, LastIndex: 9}, {LastTerm: 3, LastIndex: 5}, {LastTerm: 3, LastIndex: 6},
-		{LastTerm: 2, HasLostWrites: true}, {Generation: 1, LastTerm: 1},
+		{LastTerm: 2, BestCopy: true}, {Generation: 1, LastTerm: 1},
 	}
 	for i := range reports {
 		for k := range reports {

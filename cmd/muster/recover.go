@@ -166,8 +166,8 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		printf(w, "\nThe cluster can't be re-formed from this member: %s.\n", r.Unfit)
 		return
 	}
-	if r.HasLostWrites {
-		fmt.Fprintln(w, "\nKeep this member, whatever the last terms of the others are: it has acknowledged writes that they have lost.")
+	if r.BestCopy {
+		fmt.Fprintln(w, "\nKeep this member, whatever the last terms of the others are: it holds acknowledged writes that they have lost.")
 		printf(w, "Run: muster recover force-new --data-dir %s %s\n", shellWord(r.Dir), forceNewFlags(r))
 		return
 	}

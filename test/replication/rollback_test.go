@@ -245,7 +245,7 @@ func reform(t *testing.T, c *servertest.Cluster, keep *servertest.Host) {
 		check(t, remains.Close())
 		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: h.Disk()})
 		check(t, err)
-		if report.HasLostWrites != (h == keep) || (remains.BetterCopy == keep.Name) == (h == keep) {
+		if report.BestCopy != (h == keep) || (remains.BetterCopy == keep.Name) == (h == keep) {
 			t.Errorf("%s is to be kept, but %s names %q and reports %+v", keep.Name, h.Name, remains.BetterCopy, report)
 		}
 		_, err = recovery.ForceNew(servertest.DataDir, recovery.Options{FS: h.Disk()})

@@ -52,7 +52,7 @@ type Report struct {
 	Joint           bool
 	Outdated, Unfit string
 	Damage          string
-	HasLostWrites   bool
+	BestCopy        bool
 }
 
 // Role returns the role of this member at the end of the log, or 0 if it is no member.
@@ -216,7 +216,7 @@ func (p *stopped) report() Report {
 	if keep, ok := h.State.BetterCopy(r.ID); ok && h.State.Outdated == "" {
 		r.Outdated = fmt.Sprintf("the cluster has lost acknowledged writes, which %s has: keep the data directory of %[1]s", keep)
 	} else if h.State.Outdated == "" {
-		r.HasLostWrites = len(h.State.Diverged) > 0
+		r.BestCopy = len(h.State.Diverged) > 0
 	}
 	r.Unfit = p.unfit(&r)
 	return r
