@@ -113,6 +113,9 @@ func TestOnlyMemberIsPutBackToBeforeOthersJoined(t *testing.T) {
 		putMany(t, founder, "lost", lostPuts, 100)
 		founder.ReplaceDisk(old)
 		start(t, founder)
+		checkHalted(t, c, joiners)
+		founder.Kill() // after a restart, it could elect itself without any connection
+		start(t, founder)
 		reform(t, c, checkHalted(t, c, joiners))
 	})
 }

@@ -268,7 +268,7 @@ func TestAnyDamageOfAnOnlyMember(t *testing.T) {
 						what := m.harm(file, kindsOfDamage[(i+k+round)%len(kindsOfDamage)])
 						// Every file has a second copy, except for a table that the store shares with the snapshot.
 						if started, _ := m.check(what); !started && !killed && !(snapshots && path.Ext(file) == ".sst") {
-							t.Errorf("%s: the member doesn't start", what)
+							t.Fatalf("%s: the member doesn't start", what)
 						}
 					}
 				}
