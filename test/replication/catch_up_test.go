@@ -95,8 +95,13 @@ func TestVanishedJoinerDoesNotHoldTheLog(t *testing.T) {
 		joiner := c.Add()
 		start(t, joiner)
 		time.Sleep(5 * time.Second)
-		joiner.Kill()
+		joiner.Kill() // while it receives the snapshot
 		time.Sleep(50 * time.Second)
+		checkCompacted(t, leader)
+		start(t, joiner)
+		awaitCaughtUp(t, time.Minute, joiner)
+		joiner.Kill() // while the leader has the entries that it needs next
+		time.Sleep(40 * time.Second)
 		checkCompacted(t, leader)
 	})
 }

@@ -114,8 +114,14 @@ func TestOnlyMemberIsPutBackToBeforeOthersJoined(t *testing.T) {
 		founder.ReplaceDisk(old)
 		start(t, founder)
 		checkHalted(t, c, joiners)
-		founder.Kill() // after a restart, it could elect itself without any connection
+		for _, h := range c.Hosts() {
+			h.Kill()
+		}
 		start(t, founder)
+		if time.Sleep(5 * time.Second); founder.Server().Status().Leader != cluster.NodeID(0) {
+			t.Error("the old copy has elected itself after a restart")
+		}
+		start(t, joiners...)
 		reform(t, c, checkHalted(t, c, joiners))
 	})
 }
