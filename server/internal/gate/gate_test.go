@@ -25,7 +25,7 @@ func (c *fakeConn) Abort()                      { c.closed.Store(true) }
 func (*fakeConn) AfterClose(func()) func() bool { return nil }
 
 // authDisabled is a server without authentication.
-type authDisabled struct{ Users }
+type authDisabled struct{ HTTPUsers }
 
 func (authDisabled) KnowsUsers() bool  { return true }
 func (authDisabled) AuthEnabled() bool { return false }
