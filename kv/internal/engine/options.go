@@ -97,7 +97,7 @@ func (e *Engine) backgroundError(err error) {
 	case full, diskio.IsTemporary(err):
 		e.failedWhenFull.Store(full)
 		e.retryAt.Store(time.Now().Add(e.RetryDelay).UnixNano())
-		e.Logger.Warn("kv: background work failed; trying again", "err", err)
+		e.Logger.Warn("kv: background work failed; trying again", "err", err.Error()) // slog would print Pebble's stack trace
 	default:
 		e.retriesDamage.Store(true) // Pebble marks only some of the errors that damage causes
 		e.Fail(fmt.Errorf("background write failed: %w", err))

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/kv"
 	"github.com/musterhq/muster/server/internal/route"
 )
@@ -88,11 +90,22 @@ func allOps(t *pb.TxnRequest, ok func(*pb.RequestOp) bool) bool {
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	resp, err := write[*pb.CompactionResponse](ctx, s.Server, r, kv.EncodeCompaction)
 	if r.Physical && (err == nil || errors.Is(err, kv.ErrCompacted)) {
-		if err := s.cfg.Store.Purged(ctx); err != nil {
+		if err := s.awaitPurged(ctx); err != nil {
 			return nil, s.toGRPC(err)
 		}
 	}
 	return resp, err
+}
+
+// awaitPurged waits until the compacted history is durably deleted. On a full disk, it tries again while the
+// reserve makes room.
+func (s *kvService) awaitPurged(ctx context.Context) error {
+	for first := time.Now(); ; {
+		err := s.cfg.Store.Purged(ctx)
+		if !diskio.IsFull(err) || s.cfg.Reserve == nil || !s.cfg.Reserve.AwaitRoom(ctx, first) {
+			return err
+		}
+	}
 }
 
 func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {

@@ -3,6 +3,7 @@ package etcdapi
 import (
 	"context"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -26,6 +27,7 @@ type Quota interface {
 type Reserve interface {
 	Admit(ctx context.Context, cost int64) (bool, error)
 	Done(cost int64)
+	AwaitRoom(ctx context.Context, first time.Time) bool
 	Reclaim(ctx context.Context) error
 }
 
