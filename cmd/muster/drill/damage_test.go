@@ -166,13 +166,22 @@ func wipeDisk(e *episode, d dice) bool {
 }
 
 // putDiskBack copies the disk of a running member, and puts the copy back later, perhaps after a restart.
+// The copy may be that of a leader that was cut off, and have entries that the next leader overwrites.
 func putDiskBack(e *episode, d dice) bool {
 	m, restart, age := e.target(d), d.percent(30), d.between(0, 8*time.Second)
 	if e.voters < 3 {
 		return false
 	}
+	repair := func() {}
+	if d.percent(30) {
+		m = e.leader()
+		e.say("the leader %s is cut off", m.Name)
+		repair = e.cutOff(m, e.others(m), true, true)
+		_ = within(e.ctx, 4*e.options.electionTimeout, func(ctx context.Context) error { return e.root.put(ctx, m, registerPrefix+"last", 10) })
+	}
 	e.say("the disk of %s is copied", m.Name)
 	image := m.Disk().Crash(crashfs.All, 0)
+	repair()
 	if restart {
 		m.Kill()
 	}

@@ -42,6 +42,7 @@ var faults = []action{
 	{"slow-joiner", 1, alone, joinSlowly},
 	{"slow-reader", 1, alone, readSlowly},
 	{"history", 1, alone, fillDiskWithHistory},
+	{"no-inodes", 1, alone, takeAllInodes},
 	{"full-follower", 1, alone, fillDiskOfOneMember},
 }
 

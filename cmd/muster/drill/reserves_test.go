@@ -2,6 +2,7 @@ package drill
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -60,24 +62,46 @@ func fillDiskOfOneMember(e *episode, d dice) bool {
 	return true
 }
 
-// fillDiskWithHistory gives all members disks with few free bytes or inodes, and overwrites one key until puts
-// are refused. A snapshot must then be saved, and etcd's runbook must make room, on the same disks.
-func fillDiskWithHistory(e *episode, d dice) bool {
-	const room, valueBytes = 24 << 20, 200 << 10
-	inodes := pick[int64](d, 10_000, 10_000, 30)
+// takeAllInodes lets another program take the free inodes of all disks. Puts must then be refused with NOSPACE,
+// and a snapshot and a compaction must still succeed.
+func takeAllInodes(e *episode, d dice) bool {
 	for _, m := range e.all() {
-		bytesUsed, inodesUsed := m.Disk().Used()
-		m.SetCapacity(bytesUsed+room, inodesUsed+inodes)
+		m.SetCapacity(0, 1000)
 		defer m.SetCapacity(0, 0)
 	}
-	e.say("all disks have %d free bytes and %d free inodes, and history fills them", room, inodes)
-	put := func(ctx context.Context) error { return e.root.put(ctx, e.leader(), largePrefix+"history", valueBytes) }
+	e.sleep(5 * time.Second) // the members create their reserve files
+	e.say("no disk has a free inode")
+	for _, m := range e.all() {
+		_, inodesUsed := m.Disk().Used()
+		m.SetCapacity(0, inodesUsed)
+	}
+	e.putUntilRefused(d, 30)
+	err := within(e.ctx, 20*time.Second, e.reclaimSpace)
+	for n := 0; status.Code(err) == codes.Unavailable && n < 5 && sleep(e.ctx, time.Second); n++ { // the leader may have changed
+		err = within(e.ctx, 20*time.Second, e.reclaimSpace)
+	}
+	if err != nil {
+		e.fail("etcd's runbook has failed without inodes: %v", err)
+	}
+	return true
+}
+
+// historyBytes is the size of the values that fill a disk.
+const historyBytes = 200 << 10
+
+func (e *episode) putHistory(ctx context.Context) error {
+	return e.root.put(ctx, e.leader(), largePrefix+"history", historyBytes)
+}
+
+// putUntilRefused overwrites one key until a put gets NOSPACE, which must happen within the given number of puts.
+// Then it checks that a snapshot can be saved.
+func (e *episode) putUntilRefused(d dice, most int) {
 	for n := 0; e.ctx.Err() == nil; n++ {
-		err := within(e.ctx, 5*time.Second, put)
-		if status.Code(err) == codes.ResourceExhausted {
+		err := within(e.ctx, 5*time.Second, e.putHistory)
+		if errors.Is(err, rpctypes.ErrGRPCNoSpace) {
 			break
-		} else if n > 2*room/valueBytes {
-			e.fail("puts are not refused although the disks are full; the last error: %v", err)
+		} else if n > most {
+			e.fail("puts don't get NOSPACE although the disks are full; the last error: %v", err)
 		}
 		e.sleep(50 * time.Millisecond)
 	}
@@ -85,12 +109,25 @@ func fillDiskWithHistory(e *episode, d dice) bool {
 	if !saveSnapshot(e, d) {
 		e.fail("no snapshot can be saved on a full disk")
 	}
+}
+
+// fillDiskWithHistory gives all members small disks, and fills them with history. etcd's runbook must then make room,
+// on the same disks.
+func fillDiskWithHistory(e *episode, d dice) bool {
+	const room = 24 << 20
+	for _, m := range e.all() {
+		bytesUsed, _ := m.Disk().Used()
+		m.SetCapacity(bytesUsed+room, 0)
+		defer m.SetCapacity(0, 0)
+	}
+	e.say("all disks have %d free bytes, and history fills them", room)
+	e.putUntilRefused(d, 2*room/historyBytes)
 	err := eventually.Within(time.Minute, func() error {
 		return within(e.ctx, 20*time.Second, func(ctx context.Context) error {
 			if err := e.reclaimSpace(ctx); err != nil {
 				return err
 			}
-			return put(ctx)
+			return e.putHistory(ctx)
 		})
 	})
 	if err != nil {
