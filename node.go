@@ -51,10 +51,10 @@ func (n *Node) Propose(ctx context.Context, command []byte) (statemachine.Result
 // ErrNotMember, ErrNotLeader, ErrInCallback, ErrStopped, and the error of ctx.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) { return n.node().ReadIndex(ctx) }
 
-// ReadAhead is like [Node.ReadIndex], but doesn't wait for a state machine that is busy. It returns the index of
-// a committed entry, at or after all that were committed before the call. The commands up to that index have been
-// applied, or passed to the machine's [statemachine.Previewer], and the [Authority] checks certificates by the
-// changes up to it. On a member that leads before and after the call in the same term, a quorum has confirmed the
+// ReadAhead is like [Node.ReadIndex], but doesn't wait for a state machine that is busy. It returns a committed log
+// index that is at least the commit index at the time of the call. The commands up to that index have been applied,
+// or passed to the machine's [statemachine.Previewer], and the [Authority] knows the certificates that were issued
+// and revoked up to it. On a member that leads before and after the call in the same term, a quorum has confirmed the
 // leadership.
 func (n *Node) ReadAhead(ctx context.Context) (uint64, error) { return n.node().ReadAhead(ctx) }
 
@@ -62,8 +62,8 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) { return n.node().
 // The result of the state machine is discarded. If the leader changes meanwhile, Commit may return
 // [ErrUnknownOutcome] before ctx ends.
 //
-// The command doesn't wait outside the log while the state machine is behind, and [Config.MaxPendingBytes] doesn't
-// apply to it. So the caller must limit how many commands it commits.
+// Unlike a proposal, the command is not delayed while the state machine is behind, and [Config.MaxPendingBytes]
+// doesn't apply to it. So the caller must limit how many commands it commits.
 func (n *Node) Commit(ctx context.Context, command []byte) (index uint64, err error) {
 	return n.node().Commit(ctx, command)
 }

@@ -23,8 +23,8 @@ type previewed struct {
 	*command
 }
 
-// maxPreviewed limits the commands in a previewList. A member that is further behind can't predict until it has
-// applied the commands that didn't fit.
+// maxPreviewed limits the commands in a previewList. If more are waiting, outlooks are uncertain until the commands
+// that didn't fit are applied.
 const maxPreviewed = 100_000
 
 // preview holds the previewed commands.
@@ -39,7 +39,7 @@ type preview struct {
 type previewList struct {
 	mu      sync.Mutex
 	list    []previewed // the elements never change, so readers need no copy
-	skipped uint64      // no command with a higher index was left out
+	skipped uint64      // the list is complete after this index; see maxPreviewed
 }
 
 // Preview implements [statemachine.Previewer].

@@ -44,7 +44,7 @@ func failedRequests(t *testing.T, client *clientv3.Client, rounds, size int) (fa
 	return failed
 }
 
-// checkServing checks that all signals of a member agree on whether it serves.
+// checkServing checks that the health checks, the metric and a put agree on whether a member serves.
 func checkServing(ctx context.Context, h *servertest.Host, want bool) error {
 	_, health := h.Get(ctx, "/health")
 	_, ready := h.Get(ctx, "/readyz")

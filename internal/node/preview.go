@@ -51,8 +51,8 @@ func (n *Node) ReadAhead(ctx context.Context) (uint64, error) {
 	return n.awaitRead(ctx, !n.preview.incomplete.Load())
 }
 
-// previewStored previews the entries that an earlier process has left in the log. The membership begins at the index
-// of the snapshot, and the state machine at the index opened.
+// previewStored previews the entries that an earlier process has left in the log. snapshot is the index up to which
+// the membership is known, and opened the index up to which the state machine contains the entries.
 func (n *Node) previewStored(snapshot, opened uint64) {
 	log, after := n.cfg.Disk.Log, max(snapshot, opened)
 	n.preview.opened = opened

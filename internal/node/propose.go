@@ -69,7 +69,7 @@ func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemach
 		return nil, errCutOff
 	}
 	size := int64(len(cmd)) + ProposalOverhead
-	if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // commands that wait for the applier may use it all
+	if n.pending.Add(size) > n.cfg.MaxPendingBytes && !early { // Commit is exempt: waiting proposals may use up the limit
 		n.pending.Add(-size)
 		return nil, ErrOverloaded
 	}

@@ -27,7 +27,8 @@ func UsesUsersAhead(method string) bool {
 	return method == pb.Lease_LeaseKeepAlive_FullMethodName || method == pb.Auth_Authenticate_FullMethodName
 }
 
-// usersAhead returns the users at the newest index that is applied, or that usersAt has seen committed.
+// usersAhead returns the users at the highest index that usersAt has been given, or the applied users if they are
+// newer.
 func (s *Server) usersAhead() kv.AuthOutlook { return s.cfg.Store.AuthOutlook(s.readThrough.Load()) }
 
 // readUsers returns the users after all changes that were committed before the call. It returns the node's errors.
@@ -96,7 +97,7 @@ func (s *Server) admitAhead(ctx context.Context, method string) error {
 	return nil
 }
 
-// awaitAuthAhead is like awaitAuth, but it suffices that the command that enables authentication is committed.
+// awaitAuthAhead is like awaitAuth, but returns as soon as the command that enables authentication is committed.
 func (s *Server) awaitAuthAhead(ctx context.Context) error {
 	if !s.awaitsAuthAhead() {
 		return nil
@@ -116,8 +117,9 @@ func (s *Server) awaitsAuthAhead() bool {
 // maxRenewalDelay is how long a keep-alive stream waits for a member that is catching up, while another member leads.
 const maxRenewalDelay = time.Second
 
-// awaitRenewals waits until a member that was just started can serve a keep-alive stream. While another member
-// leads, the time of the leases runs. The client then soon gets an error, so that it tries another member.
+// awaitRenewals waits until a member that was just started can serve a keep-alive stream. If another member leads,
+// the leases keep running out meanwhile. The wait then ends with an error after maxRenewalDelay, so that the client
+// tries another member.
 func (s *Server) awaitRenewals(ctx context.Context) error {
 	if s.caughtUp.Load() {
 		return nil
@@ -153,8 +155,8 @@ func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 	return nil
 }
 
-// UsersAhead has the methods with which a [Server] describes its users, but includes changes that are committed and
-// not applied. The methods don't wait for the applier.
+// UsersAhead describes the users as a [Server] does, but includes changes that are committed and not yet applied. Its
+// methods don't wait for the applier.
 type UsersAhead struct{ Server *Server }
 
 // KnowsUsers is like [Server.KnowsUsers].

@@ -17,7 +17,7 @@ type keepAliveStream = grpc.BidiStreamingServer[pb.LeaseKeepAliveRequest, pb.Lea
 const (
 	// maxKeepAlives is the maximum number of requests of one stream that are handled together.
 	maxKeepAlives = 1000
-	// undecidedRetry is the pause before a renewal is repeated that the leader could neither confirm nor refuse.
+	// undecidedRetry is the pause before a renewal is retried, if the leader could neither confirm nor refuse it.
 	undecidedRetry = 50 * time.Millisecond
 )
 
@@ -27,10 +27,9 @@ type renewal struct {
 	arrived time.Time
 }
 
-// LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. It responds in the order
-// of the requests. A client renews all its leases on one stream, so requests that
-// arrive while others are in flight are handled together. For the same reason, later
-// requests overtake one that the leader can't decide yet.
+// LeaseKeepAlive implements etcd's Lease.LeaseKeepAlive. It responds in the order of the requests. A client renews
+// all its leases on one stream, so requests that arrive while others are in flight are handled together. For the same
+// reason, later requests overtake a renewal whose outcome the leader can't tell yet.
 func (s *leaseService) LeaseKeepAlive(stream keepAliveStream) error {
 	ctx := stream.Context()
 	requests, received := make(chan renewal, maxKeepAlives), make(chan error, 1)

@@ -58,7 +58,7 @@ type Users interface {
 	LoggedIn(ctx context.Context) (bool, error)
 }
 
-// HTTPUsers is [Users] for requests over HTTP too.
+// HTTPUsers extends [Users] to requests over HTTP.
 type HTTPUsers interface {
 	Users
 	LoggedInHTTP(r *http.Request) (bool, error)
@@ -106,7 +106,8 @@ func suffices(users Users, chains [][]*x509.Certificate) bool {
 	return userOf(chains) == "root" || users.KnowsUsers() && (!users.AuthEnabled() || users.HasUser(userOf(chains)))
 }
 
-// stillValid reports whether a connection may stay open. The newest users that this member knows decide.
+// stillValid reports whether a connection may stay open. It checks against the newest users that this member knows,
+// even if they are not applied.
 func (g *Gate) stillValid(a *admitted) bool {
 	if len(a.chains) == 0 {
 		return g.UsersAhead.AuthEnabled()

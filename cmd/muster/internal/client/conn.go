@@ -150,8 +150,9 @@ func (c *Conn) retry(ctx context.Context, write bool, send func(context.Context)
 	}
 }
 
-// checkQuorum returns an error if a read shows that the member can't serve a write now. It precedes a write that was
-// refused with "no leader". The deadline may end any attempt, and the outcome of a write would then be unknown.
+// checkQuorum returns an error if a read shows that the member can't serve a write now. It is called before a write
+// is retried after "no leader". Retrying the write itself would risk that the deadline ends an attempt, which would
+// leave its outcome unknown.
 func (c *Conn) checkQuorum(ctx context.Context) error {
 	_, err := pb.NewAuthClient(c.member).AuthStatus(ctx, &pb.AuthStatusRequest{})
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {

@@ -43,12 +43,13 @@
 //
 // # A busy applier
 //
-// One command can keep the applier busy for longer than a TTL, so renewals never wait for it.
-// The leader has a quorum confirm it without applying the read index, and the store predicts
-// the state of the lease from the commands in the log (kv.Store.LeaseOutlook). If that is not
-// possible, the lease is extended but the renewal is not acknowledged yet. A new leader that is
-// still applying acknowledges renewals in the same way. It counts no time until it has taken
-// the leases over, and then gives each its whole TTL.
+// One command can keep the applier busy for longer than a TTL, so renewals never wait for it. The leader gets a read
+// index from a quorum, but doesn't wait until that index is applied. Instead it asks the store to predict the effect
+// that the unapplied commands will have on the lease (kv.Store.LeaseOutlook). If the store can't predict it, the
+// leader extends the lease, but doesn't acknowledge the renewal yet.
+//
+// A new leader that is still applying its log acknowledges renewals in the same way. It counts no time until it has
+// taken the leases over, and then gives each lease its whole TTL.
 //
 // # Clocks
 //

@@ -85,7 +85,7 @@ func (k *Keeper) ask(ctx context.Context, to cluster.NodeID, kind byte, ids []in
 	return response, err
 }
 
-// cancelIfReplaced calls cancel when this member no longer follows the given leader, until stop is called. A
+// cancelIfReplaced calls cancel when this member no longer follows the given leader, unless stop is called first. A
 // leader that was replaced may never respond, and its successor counts the time of the leases already.
 func (k *Keeper) cancelIfReplaced(leader cluster.NodeID, cancel func()) (stop func()) {
 	stopped := make(chan struct{})

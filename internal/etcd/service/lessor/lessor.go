@@ -40,7 +40,7 @@ type Lessor struct {
 	electedTerm  uint64 // the last term that the member leads or led
 	electedAt    time.Time
 	confirmation confirmation
-	pausedAt     time.Time // later time doesn't count; zero unless the leader waits for a quorum
+	pausedAt     time.Time // time after this doesn't count for leases; zero unless the leader waits for a quorum
 
 	// The leases with a checkpoint that were renewed in renewedTerm, before the leases were taken over.
 	renewedEarly map[int64]bool
@@ -238,7 +238,8 @@ func (l *Lessor) readClockLocked() time.Duration {
 }
 
 // awaitQuorum calls confirm, which asks a quorum whether this member still leads, and returns its error. No renewal
-// can be answered meanwhile, so at most maxQuorumWait of that time counts. Without leases, it asks nobody.
+// can be answered meanwhile, so at most maxQuorumWait of that time counts. If there are no leases, awaitQuorum
+// returns nil without calling confirm.
 func (l *Lessor) awaitQuorum(confirm func() error) error {
 	l.mu.Lock()
 	if len(l.leases) == 0 {

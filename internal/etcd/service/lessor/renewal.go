@@ -125,8 +125,9 @@ func (r *Renewal) noteReset(now Leadership) {
 
 // withOutlook combines a result of the lessor, which knows only applied commands, with the rest of the log.
 //
-// The outlook must be newer than the result. A lease that the lessor doesn't count, but that exists afterwards,
-// gets its whole TTL when the lessor learns of it. In the other order, the lease could have expired in between.
+// The caller must get r first and o afterwards. If the lessor didn't know the lease and o says that it exists, the
+// lease gets its whole TTL when the lessor learns of it. In the other order, the lease could have expired between the
+// two calls.
 func withOutlook(r Result, o kv.LeaseOutlook) Result {
 	switch {
 	case !o.Certain:
@@ -144,8 +145,8 @@ func withOutlook(r Result, o kv.LeaseOutlook) Result {
 // AtOnce reports whether the leases were renewed without asking a quorum.
 func (r *Renewal) AtOnce() bool { return r.round.term == 0 }
 
-// Results returns one result per lease, in the order of the IDs. After the step Propose, the leases that
-// need the command have the outcome Retry.
+// Results returns one result per lease, in the order of the IDs. After the step Propose, the outcome is Retry for the
+// leases whose checkpoints the command resets.
 func (r *Renewal) Results() []Result { return r.results }
 
 // renewAtOnce renews leases without contacting a quorum. It changes nothing and
@@ -167,9 +168,9 @@ func (l *Lessor) renewAtOnce(term uint64, ids []int64) []Result {
 	return results
 }
 
-// renew renews leases and returns one result per ID. The caller must have waited for a
-// read index after the renewal request arrived. The outcome is NotFound for each lease
-// whose time the lessor doesn't count.
+// renew renews leases and returns one result per ID. The caller must have waited for a read index after the renewal
+// request arrived. The outcome is NotFound for each lease that the lessor doesn't know, and for all leases until it
+// has taken them over.
 //
 // A lease with a checkpoint is not renewed, and its outcome is Retry. The results
 // reset and seq then describe a command that clears the checkpoints. The caller must
@@ -209,8 +210,9 @@ func (l *Lessor) renewLocked(ids []int64) (results []Result, reset *pb.LeaseChec
 	return results, reset, l.seq
 }
 
-// renewEarly renews leases with a checkpoint at a leader that has not taken the leases over yet: they will get their
-// whole TTL then. It returns the command that resets their checkpoints, as renew does, or nil if it is too late.
+// renewEarly renews leases with a checkpoint at a leader that has not taken the leases over yet. They get their whole
+// TTL when it does. renewEarly returns the command that resets their checkpoints, as renew does, or nil if it is too
+// late.
 func (l *Lessor) renewEarly(term uint64, ids []int64) (reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,11 +16,12 @@ const (
 	retryInterval = 50 * time.Millisecond
 	// leaderTimeout limits one attempt to ask the leader, or a quorum in advance.
 	leaderTimeout = 3 * time.Second
-	// maxUndecided is how long Renew delays other leases for one that the leader can't decide yet.
+	// maxUndecided is how long Renew retries an [Undecided] lease before it returns the results of the others.
 	maxUndecided = 2 * retryInterval
 )
 
-// Undecided stands for the TTL of a lease that may be about to end. The caller of [Keeper.Renew] should ask again.
+// Undecided is the TTL that [Keeper.Renew] returns if the leader can't tell yet whether the lease will be renewed, as
+// when its log holds a revocation that may be refused. The caller should try again.
 const Undecided = -1
 
 var errNotLeader = errors.New("leases: this member is not the leader")
@@ -172,8 +173,9 @@ func (k *Keeper) renewAsLeader(ctx context.Context, term uint64, ids []int64) ([
 	}
 }
 
-// resetCheckpoints carries out the step Propose of r, and returns the results. If that takes long, it goes on in
-// the background, and the leases that need it get the outcome Retry. The other leases must not wait for a disk.
+// resetCheckpoints carries out the step Propose of r, and returns the results. If the commit takes long, it continues
+// in the background, and the leases with checkpoints get the outcome Retry. That keeps the other leases of r from
+// waiting for a disk.
 func (k *Keeper) resetCheckpoints(r *Renewal, command []byte) []Result {
 	before, after := r.Results(), make(chan []Result, 1)
 	reset := func() {
