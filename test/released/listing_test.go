@@ -177,8 +177,12 @@ func (l *listing) source(t types.Type) string {
 	})
 }
 
+// generatedName matches the name that the compiler gives to the unnamed results of a function that returns from a
+// loop over an iterator.
+var generatedName = regexp.MustCompile(`#rv\d+ `)
+
 func (l *listing) signature(f *types.Func) string {
-	return strings.TrimPrefix(l.source(f.Type()), "func")
+	return generatedName.ReplaceAllString(strings.TrimPrefix(l.source(f.Type()), "func"), "")
 }
 
 func (l *listing) typeParams(list *types.TypeParamList) string {
