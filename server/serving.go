@@ -51,9 +51,17 @@ func (all obstacles) first(counts func(obstacle) bool) error {
 
 // obstacles returns why this member can't serve now, or nothing if it can. All health checks, `muster why`, the metric
 // muster_serving and the client port follow from it. It does not block.
-func (s *Server) obstacles() obstacles { return s.obstaclesOf(s.node.Status()) }
+func (s *Server) obstacles() obstacles {
+	all := s.obstaclesOf(s.node.Status())
+	// The client port follows a little later, and the member must not report itself healthy before that.
+	if s.redirect.sendsAway() && all.first(isLocal) == nil {
+		err := errors.New("it has just recovered, and still sends its clients to the other members")
+		all = append(all, obstacle{check: checkLinearizable, err: err, unexplained: true})
+	}
+	return all
+}
 
-// obstaclesOf is like [Server.obstacles] for a caller that has the node's status.
+// obstaclesOf returns the obstacles that follow from the node's status, and not from the client port.
 func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	add := func(o obstacle) {
 		if o.err != nil {
