@@ -14,32 +14,9 @@ import (
 	"github.com/musterhq/muster/statemachine"
 )
 
-// grantedTokens implements Tokens.
-type grantedTokens map[string]string
-
-func (g grantedTokens) Grant(token, user string) { g[token] = user }
-func (g grantedTokens) ForgetAll()               { clear(g) }
-
-func (g grantedTokens) Forget(user string) {
-	for token, owner := range g {
-		if owner == user {
-			delete(g, token)
-		}
-	}
-}
-
-func openForPreview(t *testing.T, tokens Tokens) *Store {
-	s := New(Options{FS: vfs.NewMem(), Tokens: tokens})
-	if _, err := s.Open("/"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { s.Close() })
-	return s
-}
-
 func TestAuthOutlookEqualsTheAppliedState(t *testing.T) {
-	tokens, random := grantedTokens{}, rand.New(rand.NewPCG(1, 2))
-	s, names := openForPreview(t, tokens), []string{"root", "root", "ann"}
+	tokens, random := tokenMap{}, rand.New(rand.NewPCG(1, 2))
+	s, names := openDriver(t, Options{FS: vfs.NewMem(), Tokens: tokens}).Store, []string{"root", "root", "ann"}
 	logins := 0
 	for index := uint64(0); index < 2000; {
 		var entries []statemachine.Entry
@@ -93,7 +70,7 @@ func TestAuthOutlookEqualsTheAppliedState(t *testing.T) {
 }
 
 func TestPreviewIsBounded(t *testing.T) {
-	s := openForPreview(t, nil)
+	s := openDriver(t, Options{FS: vfs.NewMem()}).Store
 	revoke, err := EncodeLeaseRevoke(&pb.LeaseRevokeRequest{ID: 1})
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
@@ -252,14 +251,8 @@ func TestStalledSnapshotSaveDoesNotKeepTheDiskFull(t *testing.T) {
 		h := c.Found(1, func(h *servertest.Host) { h.SetCapacity(24<<20, 0) })[0]
 		client := etcdClientOf(t, c, h)
 		putUntilRefused(t, client, 1, 200_000)
-		conn, err := grpc.NewClient("passthrough:///"+h.ClientAddr(),
-			grpc.WithContextDialer(c.Net.Node(servertest.ClientHost).Dial),
-			grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithInitialWindowSize(64<<10)) // otherwise gRPC receives the whole snapshot for the client
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
+		// With a larger window, gRPC would receive the whole snapshot for the client.
+		conn := c.Dial(h.ClientAddr(), nil, grpc.WithInitialWindowSize(64<<10))
 		saving, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
 		if err == nil {
 			_, err = saving.Recv()

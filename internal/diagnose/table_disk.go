@@ -38,9 +38,7 @@ var (
 		"this member has {available} left on the disk of {directory}, including its reserve files, and keeps {reserve} "+
 			"for deletes and compactions; puts are refused unless a quorum of other voters has room",
 		"delete keys and compact; or free some space there, outside the data directory")
-	DiskReserveInodes = reason[func(available, directory, reserve string) Reason](event.CodeDiskReserve,
-		"this member has {available} left on the disk of {directory}, including its reserve files, and keeps {reserve} "+
-			"for deletes and compactions; puts are refused unless a quorum of other voters has room",
+	DiskReserveInodes = reason[func(available, directory, reserve string) Reason](event.CodeDiskReserve, "",
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
 			"if the data directory has most of the files, delete keys and compact")
 	DiskFull = reason[func(err error) Reason](event.CodeDiskFull,
