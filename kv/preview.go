@@ -29,7 +29,7 @@ const maxPreviewed = 100_000
 
 // preview holds the previewed commands.
 type preview struct {
-	leases, users previewList // the commands on which these depend
+	leases, users previewList // the commands that can change leases, and those that can change users
 
 	// The last results of AuthOutlook: for the whole log, and for a part of it. Each renewal needs them.
 	wholeAuth, partialAuth atomic.Pointer[cachedAuthOutlook]
@@ -39,7 +39,7 @@ type preview struct {
 type previewList struct {
 	mu      sync.Mutex
 	list    []previewed // the elements never change, so readers need no copy
-	skipped uint64      // the list is complete after this index; see maxPreviewed
+	skipped uint64      // the index of the last command that didn't fit, or 0; see maxPreviewed
 }
 
 // Preview implements [statemachine.Previewer].

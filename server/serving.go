@@ -38,7 +38,7 @@ const (
 	checkLinearizable = "linearizable_read"
 )
 
-// obstacles is a list of obstacles.
+// obstacles lists the obstacles of a member, in the order in which they are reported.
 type obstacles []obstacle
 
 // first returns the error of the first obstacle for which counts returns true, or nil.
@@ -53,7 +53,8 @@ func (all obstacles) first(counts func(obstacle) bool) error {
 // muster_serving and the client port follow from it. It does not block.
 func (s *Server) obstacles() obstacles {
 	all := s.obstaclesOf(s.node.Status())
-	// The client port follows a little later, and the member must not report itself healthy before that.
+	// redirect notices the end of an obstacle only at its next check. Until then it still sends clients away, so the
+	// member must not report itself healthy.
 	if s.redirect.sendsAway() && all.first(isLocal) == nil {
 		err := errors.New("it has just recovered, and still sends its clients to the other members")
 		all = append(all, obstacle{check: checkLinearizable, err: err, unexplained: true})
@@ -61,7 +62,8 @@ func (s *Server) obstacles() obstacles {
 	return all
 }
 
-// obstaclesOf returns the obstacles that follow from the node's status, and not from the client port.
+// obstaclesOf is like [Server.obstacles] for a given status, but ignores whether clients are still sent away.
+// redirect uses it to decide that.
 func (s *Server) obstaclesOf(st *cluster.Status) (out obstacles) {
 	add := func(o obstacle) {
 		if o.err != nil {

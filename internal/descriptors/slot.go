@@ -55,8 +55,8 @@ const (
 // and waits for a short time if none can be closed yet. If ctx ends first, it closes conn and returns an error.
 // A nil pool returns a nil Slot.
 //
-// Only connections that have never sent a request, and the few newest ones without a stream, are closed. So clients
-// that connected before the shortage keep their connections, and new connections replace each other.
+// Admit closes a connection only if it has never sent a request, or if it is one of the newest and has no stream. So
+// clients that connected before the shortage keep their connections, and new connections replace each other.
 func (p *Pool) Admit(ctx context.Context, kind Kind, conn io.Closer) (*Slot, error) {
 	if p == nil {
 		return nil, nil

@@ -17,7 +17,7 @@ import (
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
 	incomplete atomic.Bool                      // the log could not be read at the start
-	keyring    atomic.Pointer[committedKeyring] // the newest one that was committed before it was applied, or nil
+	keyring    atomic.Pointer[committedKeyring] // the newest change of the keyring that took effect at its commit, or nil
 
 	// Owned by the event loop.
 	commands []statemachine.Entry      // reused buffer
@@ -137,7 +137,7 @@ func (n *Node) finishCommits() {
 	for seq, c := range n.preview.commits {
 		var err error
 		switch {
-		case n.waiters.get(seq) == nil: // the call has ended otherwise
+		case n.waiters.get(seq) == nil: // the call has already returned
 		case c.index != 0 && c.index <= committed:
 		case c.index == 0 && c.term != 0 && c.term != st.Term:
 			// The command may have been lost with its leader, and the replica would find that out only by applying the log.
@@ -166,7 +166,7 @@ func (n *Node) commitKeyrings() {
 	}
 	for ; len(p.keyrings) > 0 && p.keyrings[0].index <= n.live.committed.Load(); p.keyrings = slices.Delete(p.keyrings, 0, 1) {
 		m := p.withCommittedKeyring(n.live.view.Load().Membership)
-		if k := p.keyrings[0]; k.index > applied && k.Version == m.KeyringVersion+1 { // as the replica decides
+		if k := p.keyrings[0]; k.index > applied && k.Version == m.KeyringVersion+1 { // the replica accepts a change on the same condition
 			p.keyring.Store(&committedKeyring{k.KeyringUpdate, m.Generation})
 		}
 	}

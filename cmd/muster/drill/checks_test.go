@@ -125,8 +125,8 @@ func (r *run) checkIdle() error {
 	})
 }
 
-// closedByGC reports whether Pebble may leave a file to the garbage collector, which closes only real files. Pebble
-// does that with the options of a checkpoint if it can't write them.
+// closedByGC reports whether name is a file that Pebble forgets to close: the options of a checkpoint, after a failed
+// write. The garbage collector closes such a file on a real disk, but not on the disk in memory.
 func closedByGC(name string) bool { return strings.HasPrefix(path.Base(name), "OPTIONS-") }
 
 var bubble = regexp.MustCompile(`synctest bubble \d+\]`)

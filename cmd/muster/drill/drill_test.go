@@ -41,7 +41,7 @@ func TestDrill(t *testing.T) {
 	} else if want == 0 {
 		want = depth.Pick(4, fullRuns)
 	}
-	// A heap of constant size is much quicker than one that returns its pages to the system after each run.
+	// Collect garbage only at a fixed limit. Otherwise the heap shrinks after each run, and page faults slow the next.
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(int64(runtime.GOMAXPROCS(0)) * heapPerRun))
 	var (

@@ -37,7 +37,7 @@ type episode struct {
 	mustKeep      atomic.Int64 // even so, the writes up to this revision must be there after the healing
 	powerFailed   atomic.Bool  // a member may have forgotten which entries are committed
 	destroyed     atomic.Bool  // a disk was damaged, wiped or put back
-	scrubWithin   atomic.Int64 // the duration in which the scrub finds damage that no request has met
+	scrubWithin   atomic.Int64 // the time that the scrub may need to find the damage of this episode
 	reformed      atomic.Bool  // the operator has re-formed the cluster around one member
 }
 

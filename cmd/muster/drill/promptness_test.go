@@ -92,8 +92,8 @@ func stopMajority(e *episode, d dice) bool {
 	return true
 }
 
-// forwardToFormerLeader lets the leader hear nothing until it steps down. A follower that doesn't know that yet
-// then forwards a put to it. The follower must pause before it sends the rejected put again.
+// forwardToFormerLeader blocks all messages to the leader until it steps down. A follower that doesn't know that
+// yet then forwards a put to it. The follower must pause before it sends the rejected put again.
 func forwardToFormerLeader(e *episode, d dice) bool {
 	const valueBytes, mostCopies = 100_000, 40
 	leader := e.leader()
@@ -103,7 +103,7 @@ func forwardToFormerLeader(e *episode, d dice) bool {
 	follower := pick(d, e.others(leader)...)
 	before := e.sentToPeers(follower)
 	for _, m := range e.all() {
-		m.SetLatency(time.Millisecond) // without any, a loop would stop virtual time
+		m.SetLatency(time.Millisecond) // without latency, a retry loop would stop virtual time
 		defer m.SetLatency(e.options.latency)
 	}
 	e.say("the leader %s receives nothing until it steps down", leader.Name)

@@ -23,7 +23,7 @@ type terms struct {
 	leader wire.LogSummary // the last summary that a leader has sent
 
 	matched map[cluster.NodeID]bool // leader: the peers that have accepted an append in this term
-	acked   ack                     // from the last heartbeat whose commit index was ignored
+	acked   ack                     // what the last heartbeat said, if its commit index was ignored; see lacksAcknowledged
 	suspect suspicion
 	halted  bool
 }

@@ -93,8 +93,8 @@ func (v *View) checkPeer(peer wire.Hello, inbound bool) (code wire.RefusalCode, 
 	if code, why = v.checkGeneration(peer); code != "" {
 		return code, why, 0
 	}
-	// This check also precedes that of the tombstone: the member that still has the lost writes may have been
-	// replaced while it was away.
+	// Compare the logs before refusing a removed member. The cluster may have replaced the only member that still
+	// has the lost writes while that member was unreachable.
 	if v.divergedFrom(peer) {
 		if inbound && !control {
 			return wire.RefusedDiverged, v.divergedText(), 0

@@ -1,4 +1,5 @@
-// Package salvage reads a data directory that may be damaged, and combines what its intact files say.
+// Package salvage reads a data directory that may be damaged, and reconstructs the member's state from the intact
+// files.
 //
 // Most facts are stored twice. An entry is in the log, and in the state machine or a snapshot. The membership
 // is in the snapshot's manifest and its copy, and in the record of the last stop. The identity and the state
@@ -47,8 +48,8 @@ type Remains struct {
 	Joint      bool // the log ends in a joint configuration
 	Exact      bool
 
-	// Alone is set if nothing indicates another member, or if an operator has re-formed the cluster around this
-	// member.
+	// Alone is set if no intact file mentions another member, or if `recover force-new` has made this member the
+	// only one.
 	Alone bool
 
 	dir    *datadir.Dir

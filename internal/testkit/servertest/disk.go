@@ -87,7 +87,8 @@ type segment struct {
 
 func (s *segment) WriteAt(b []byte, offset int64) (int, error) {
 	n, err := s.File.WriteAt(b, offset)
-	if s.p.host.OnLogSync != nil && slices.ContainsFunc(b[:min(n, 64)], func(c byte) bool { return c != 0 }) { // skip the zeros that preallocate a segment
+	// Skip the zeros that preallocate a segment.
+	if s.p.host.OnLogSync != nil && slices.ContainsFunc(b[:min(n, 64)], func(c byte) bool { return c != 0 }) {
 		s.written = append(s.written, b[:n]...)
 	}
 	return n, err

@@ -39,7 +39,7 @@ type Engine struct {
 	RetryDelay     time.Duration // see defaultRetryDelay
 	retryAt        atomic.Int64  // time before which failed background work is not retried, in Unix nanoseconds
 	failedWhenFull atomic.Bool   // the failure before retryAt was a full disk
-	retriesDamage  atomic.Bool   // see pauseRetry
+	retriesDamage  atomic.Bool   // background work has met damage, and pauseRetry must delay its next attempt
 	closing        chan struct{} // closed by Close
 
 	failOnce sync.Once

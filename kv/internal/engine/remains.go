@@ -120,8 +120,8 @@ func (e *Engine) CopyStopped(path, dir string) error {
 	return nil
 }
 
-// ReadError wraps an error from reading the file at path in statemachine.ErrDamaged, unless the operating system has
-// refused the read for another reason than damage.
+// ReadError wraps an error from reading the file at path in statemachine.ErrDamaged, unless the error has a cause other
+// than damage, such as a missing permission.
 func ReadError(path string, err error) error { return readError(path, err) }
 
 // HasCompleteIndex reports whether each version in db has an entry in the index.

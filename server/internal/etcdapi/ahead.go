@@ -27,8 +27,8 @@ func UsesUsersAhead(method string) bool {
 	return method == pb.Lease_LeaseKeepAlive_FullMethodName || method == pb.Auth_Authenticate_FullMethodName
 }
 
-// usersAhead returns the users at the highest index that usersAt has been given, or the applied users if they are
-// newer.
+// usersAhead predicts the users at the index s.readThrough, which is known to be committed. If the store has applied
+// that index, usersAhead returns the applied users.
 func (s *Server) usersAhead() kv.AuthOutlook { return s.cfg.Store.AuthOutlook(s.readThrough.Load()) }
 
 // readUsers returns the users after all changes that were committed before the call. It returns the node's errors.
@@ -43,7 +43,7 @@ func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
 }
 
 // usersAt returns the users at or after an index that was committed since this member was started. It waits for the
-// applier only during a migration.
+// applier only if the store can't predict them: during a migration, or if too many commands are waiting.
 func (s *Server) usersAt(ctx context.Context, committed uint64) (kv.AuthOutlook, error) {
 	if !s.cfg.Store.AuthOutlook(committed).Certain {
 		if err := s.readIndex(ctx); err != nil {
@@ -83,7 +83,7 @@ func (s *Server) callerIn(ctx context.Context, o kv.AuthOutlook) (kv.Caller, err
 	})
 }
 
-// admitAhead is admit for the methods for which [UsesUsersAhead] returns true. Their handlers check the caller.
+// admitAhead replaces admit for renewals and logins. It doesn't check the caller, because their handlers do.
 func (s *Server) admitAhead(ctx context.Context, method string) error {
 	if err := s.awaitAuthAhead(ctx); err != nil || method == pb.Auth_Authenticate_FullMethodName {
 		return err
@@ -137,7 +137,7 @@ func (s *Server) awaitRenewals(ctx context.Context) error {
 	return s.catchUpAhead(ctx, route.SinceJoin)
 }
 
-// catchUpAhead is like catchUp for a caller of usersAhead. It also succeeds once this member's log has caught up.
+// catchUpAhead is like catchUp, but also succeeds once this member has the committed log, before it has applied it.
 func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 	if s.caughtUp.Load() || s.readThrough.Load() > 0 {
 		return nil
@@ -159,21 +159,21 @@ func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 // methods don't wait for the applier.
 type UsersAhead struct{ Server *Server }
 
-// KnowsUsers is like [Server.KnowsUsers].
+// KnowsUsers is like [Server.KnowsUsers], but is also true once this member's log has caught up with a leader.
 func (u UsersAhead) KnowsUsers() bool {
 	return (u.Server.readThrough.Load() > 0 || u.Server.hasLocalState()) && !u.Server.awaitsAuthAhead()
 }
 
-// AuthEnabled is like [Server.AuthEnabled].
+// AuthEnabled reports whether authentication is enabled in the predicted state.
 func (u UsersAhead) AuthEnabled() bool { return u.Server.usersAhead().Auth.Enabled() }
 
-// HasUser is like [Server.HasUser].
+// HasUser reports whether a user exists in the predicted state.
 func (u UsersAhead) HasUser(name string) bool {
 	_, exists := u.Server.usersAhead().Auth.User(name)
 	return exists
 }
 
-// AwaitUsers is like [Server.AwaitUsers].
+// AwaitUsers is like [Server.AwaitUsers], but waits for [UsersAhead.KnowsUsers].
 func (u UsersAhead) AwaitUsers(ctx context.Context) error {
 	s := u.Server
 	if !s.isMember() {
@@ -189,13 +189,13 @@ func (u UsersAhead) AwaitUsers(ctx context.Context) error {
 	return s.toGRPC(err)
 }
 
-// SyncUsers is like [Server.SyncUsers].
+// SyncUsers waits until the predicted state includes all changes of users that were committed before the call.
 func (u UsersAhead) SyncUsers(ctx context.Context) error {
 	_, err := u.Server.readUsers(ctx)
 	return u.Server.toGRPC(err)
 }
 
-// LoggedIn is like [Server.LoggedIn].
+// LoggedIn is like [Server.LoggedIn], but checks the token against the predicted state.
 func (u UsersAhead) LoggedIn(ctx context.Context) (bool, error) {
 	s := u.Server
 	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) == 0 {

@@ -155,7 +155,7 @@ func (s *Server) mayRenewIn(ctx context.Context, o kv.AuthOutlook, lease int64) 
 		return err
 	}
 	if _, exists := o.Auth.User(c.Name); o.Changes && c.Name != "" && !exists {
-		return kv.ErrPermissionDenied // the lease may have keys that are not applied either
+		return kv.ErrPermissionDenied // the user is deleted, and the log may attach more keys to the lease
 	}
 	return s.mayUseKeysOf(o.Auth, c, (*kv.Auth).MayWrite, lease)
 }

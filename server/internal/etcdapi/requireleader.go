@@ -73,7 +73,8 @@ func (s *Server) requireLeaderUnary(ctx context.Context, method string, req any,
 	}
 	rule := route.OfRPC(method, req)
 	if rule.Permission == route.ByRequest && rule.State == route.AnyState {
-		// Locks and elections make calls that require a leader themselves, and return the errors of etcd's client.
+		// A lock or an election calls this member through etcd's client, and those calls require a leader too. The
+		// client's error must be converted back to that of the server.
 		resp, err := next(ctx)
 		if errors.Is(err, rpctypes.ErrNoLeader) {
 			err = rpctypes.ErrGRPCNoLeader

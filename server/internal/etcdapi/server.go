@@ -154,7 +154,7 @@ type Server struct {
 	start          startState
 	caughtUp       atomic.Bool
 	confirmed      atomic.Bool   // this member was found to have the current users; see mayUseOwnState
-	readThrough    atomic.Uint64 // the highest index that readUsers has got, or 0
+	readThrough    atomic.Uint64 // the highest committed index for which the users were predicted, or 0
 	authEnabled    chan struct{} // closed by EnableAuth
 	passwords      *budget.Slots
 	rootHash       func() []byte       // returns the hash of Authentication.RootPassword

@@ -76,7 +76,8 @@ type Gate struct {
 	Trusts      func(root *x509.Certificate) bool
 	Revocations Revocations
 	Users       HTTPUsers
-	// UsersAhead replaces Users for the gRPC methods that don't wait for the applier, for which UsesAhead returns true.
+	// UsersAhead includes changes of users that are committed but not applied. It replaces Users for the gRPC methods
+	// for which UsesAhead returns true.
 	UsersAhead Users
 	UsesAhead  func(method string) bool
 	Gateway    *gateway.Gateway

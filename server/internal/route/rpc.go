@@ -37,7 +37,7 @@ func OfRPC(method string, req any) Rule {
 
 	case pb.Lease_LeaseGrant_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName:
 		return Rule{User, SinceJoin, Change, SendAway}
-	case pb.Lease_LeaseTimeToLive_FullMethodName: // the leader answers this and the next
+	case pb.Lease_LeaseTimeToLive_FullMethodName: // the leader answers both TimeToLive and KeepAlive
 		return Rule{User, SinceJoin, Read, KeepWithData}
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
 		return Rule{ByRequest, SinceJoin, Routine, KeepWithData}

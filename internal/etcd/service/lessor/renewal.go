@@ -84,7 +84,7 @@ func (r *Renewal) Next(now Leadership) (s Step, command []byte, err error) {
 		r.noteReset(now)
 	}
 	r.results, r.reset, r.resetSeq = r.l.renew(r.term, r.ids)
-	var uncounted []int64 // leases with a checkpoint whose time the lessor doesn't count yet
+	var uncounted []int64 // leases that have a checkpoint, and that the lessor has not taken over yet
 	for i, id := range r.ids {
 		o := now.Outlook(id)
 		if r.results[i].Outcome == NotFound && o.Certain && o.Exists && o.Remaining != 0 {
@@ -211,8 +211,8 @@ func (l *Lessor) renewLocked(ids []int64) (results []Result, reset *pb.LeaseChec
 }
 
 // renewEarly renews leases with a checkpoint at a leader that has not taken the leases over yet. They get their whole
-// TTL when it does. renewEarly returns the command that resets their checkpoints, as renew does, or nil if it is too
-// late.
+// TTL when it does. renewEarly returns the command that resets their checkpoints, as renew does. It returns nil if the
+// leases have been taken over in term, or if term is outdated.
 func (l *Lessor) renewEarly(term uint64, ids []int64) (reset *pb.LeaseCheckpointRequest, seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -32,7 +32,7 @@ const (
 	poll       = 20 * time.Millisecond
 )
 
-// Reclaim frees the space of compacted history if the disk is almost short of space. It returns when that is done.
+// Reclaim frees the space of compacted history, unless the disk has plenty of room. It returns when that is done.
 // If ctx ends first, the work continues. The error is [muster.ErrDiskFull] if the disk is too full to follow the cluster.
 func (r *Reserve) Reclaim(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
