@@ -33,15 +33,12 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		s.reserve.Check(ctx)
 		cancel()
 	}
-	err := s.obstacles().first(func(o obstacle) bool {
+	err := s.checkHealth(r.Context(), serializable, func(o obstacle) bool {
 		if o.alarm {
 			return !slices.Contains(r.URL.Query()["exclude"], o.check)
 		}
 		return !serializable || o.check == checkSerializable
 	})
-	if err == nil {
-		err = s.tryRead(r.Context(), serializable)
-	}
 	if err != nil {
 		s.metrics.HealthFailures.Add(1)
 		admin.WriteJSON(w, http.StatusServiceUnavailable, Health{Health: "false", Reason: err.Error()})
@@ -68,16 +65,25 @@ func (s *Server) liveChecks() []check {
 func (s *Server) readyChecks() (checks []check) {
 	for _, name := range []string{checkStopping, checkData, checkSerializable, checkLinearizable, checkDisk, checkVote, checkCluster} {
 		checks = append(checks, check{name, func(ctx context.Context) error {
-			err := s.obstacles().first(func(o obstacle) bool {
-				return o.check == name || name == checkData && o.alarm && o.makesUnready()
-			})
-			if err == nil && (name == checkSerializable || name == checkLinearizable) {
-				err = s.tryRead(ctx, name == checkSerializable)
+			counts := func(o obstacle) bool { return o.check == name || name == checkData && o.alarm && o.makesUnready() }
+			if name == checkSerializable || name == checkLinearizable {
+				return s.checkHealth(ctx, name == checkSerializable, counts)
 			}
-			return err
+			return s.obstacles().first(counts)
 		}})
 	}
 	return checks
+}
+
+// checkHealth returns an error if the member has an obstacle that counts, or if a read fails.
+func (s *Server) checkHealth(ctx context.Context, serializable bool, counts func(obstacle) bool) error {
+	if err := s.obstacles().first(counts); err != nil {
+		return err
+	}
+	if err := s.tryRead(ctx, serializable); err != nil {
+		return err
+	}
+	return s.obstacles().first(counts) // the read may have waited for seconds
 }
 
 // tryRead reads one key, to find faults that [Server.obstacles] doesn't know of yet. Its error messages use etcd's

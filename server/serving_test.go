@@ -206,3 +206,25 @@ func TestNoMemberIsHealthyWhileNoQuorumWrites(t *testing.T) {
 		})
 	}
 }
+
+// A health check waits for the applier. Its result must be true when it returns, not when it began.
+func TestHealthCheckReportsAnObstacleThatAroseDuringIt(t *testing.T) {
+	for _, path := range []string{"/health", "/readyz/linearizable_read"} {
+		servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+			c.Found(3, nil)
+			client, slow := etcdClientOf(t, c, c.Leader()), c.Followers()[0]
+			put := func() {
+				if err := putRandom(t.Context(), client, "key", 1); err != nil {
+					t.Error(err)
+				}
+			}
+			slow.SetApplyDelay(4 * time.Second)
+			put()
+			time.AfterFunc(100*time.Millisecond, put) // the member is still behind when the check's read returns
+			if body, err := slow.Get(t.Context(), path); err == nil {
+				t.Errorf("%s returns %s, but why reports %v", path, body, slow.Server().Why())
+			}
+			slow.SetApplyDelay(0)
+		})
+	}
+}
