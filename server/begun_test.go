@@ -17,7 +17,6 @@ import (
 func TestStreamsWithoutALeader(t *testing.T) {
 	bubble.Loopback(t, func(t testing.TB) {
 		r := newRig(t)
-		<-r.begun
 		r.node.set(func(st *cluster.Status) { st.Leader = 0 })
 		stream, err := pb.NewWatchClient(dialGRPC(t, r.addr)).Watch(clientv3.WithRequireLeader(t.Context()))
 		if err == nil {

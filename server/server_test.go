@@ -270,6 +270,7 @@ func newRigAt(t testing.TB, l net.Listener, change func(*Config)) *rig {
 		}
 		store.Close()
 	})
+	<-s.begun
 	return &rig{Server: s, node: n, addr: addr}
 }
 
