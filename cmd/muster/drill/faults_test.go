@@ -40,7 +40,7 @@ var faults = []action{
 	{"no-quorum", 2, alone, stopMajority},
 	{"step-down", 1, alone, forwardToFormerLeader},
 	{"slow-joiner", 1, alone, joinSlowly},
-	{"slow-reader", 1, alone, readSlowly},
+	{"slow-reader", 3, alone, readSlowly},
 	{"history", 1, alone, fillDiskWithHistory},
 	{"no-inodes", 1, alone, takeAllInodes},
 	{"full-follower", 1, alone, fillDiskOfOneMember},
@@ -209,6 +209,9 @@ func setWrongClock(e *episode, d dice) bool {
 	m, offset := e.target(d), pick(d, 3*time.Second, time.Hour, 30*24*time.Hour)*pick[time.Duration](d, 1, -1)
 	e.say("the clock of %s jumps by %v", m.Name, offset)
 	e.clockWasWrong.Store(true)
+	if e.options.token != "" && e.voters == 1 && offset.Abs() > time.Hour {
+		e.lockedOut.Store(true) // the member and its clients reject each other's certificates
+	}
 	m.SetClockOffset(offset)
 	e.sleep(d.between(2*time.Second, 15*time.Second))
 	e.say("the clock of %s is right again", m.Name)

@@ -89,7 +89,7 @@ func (c *client) holdShortLeases() {
 }
 
 // holdSteadyLease renews one lease through all members at once. Whichever member leads gets these renewals
-// in time, so the lease must survive all faults.
+// in time, so the lease must survive all faults that leave a member for the client to connect to.
 func (c *client) holdSteadyLease() {
 	var l *lease
 	for l == nil && sleep(c.ctx, renewEvery) {
@@ -114,5 +114,7 @@ func (c *client) holdSteadyLease() {
 			return
 		}
 	}
-	c.violation("the lease %x has expired, although it was renewed through all members every %v", l.id, renewEvery)
+	if !c.lockedOut.Load() {
+		c.violation("the lease %x has expired, although it was renewed through all members every %v", l.id, renewEvery)
+	}
 }

@@ -43,6 +43,7 @@ type run struct {
 
 	snapshotFile  atomic.Pointer[bytes.Buffer] // the last one that the operator has saved
 	clockWasWrong atomic.Bool                  // the times in the backups may be wrong
+	lockedOut     atomic.Bool                  // for some time, no client could connect to any member
 
 	mu      sync.Mutex
 	members []*member // without those that were removed
