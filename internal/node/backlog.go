@@ -97,13 +97,13 @@ func (n *Node) admit(ctx context.Context) error {
 	if waits, err := n.enqueue(c); !waits {
 		return err
 	}
-	var recheck <-chan time.Time
-	if !c.deadline.IsZero() {
-		ticker := time.NewTicker(min(max(patience(c.deadline)/3, time.Millisecond), 2*maxBacklog))
-		defer ticker.Stop()
-		recheck = ticker.C
-	}
 	for {
+		// The checks become more frequent as the deadline nears, because the estimate can rise at the end of any
+		// batch. A late caller that is not refused holds up the callers behind it, while the state machine idles.
+		var recheck <-chan time.Time
+		if !deadline.IsZero() {
+			recheck = time.After(min(max(patience(deadline)/3, time.Millisecond), 2*maxBacklog))
+		}
 		var check func(*caller) error
 		select {
 		case <-c.admitted:
@@ -169,7 +169,7 @@ func (n *Node) refuseIfLate(c *caller) error {
 	}
 	ahead := min(c.number-b.callers.Front().Value.(*caller).number, b.waiting.Load()-1)
 	commands := unapplied + b.uncommitted.Load() + ahead
-	if wait := b.timeFor(commands); wait > patience(c.deadline) {
+	if wait := b.timeFor(commands); wait > max(shortBacklog, patience(c.deadline)) {
 		b.refusedAt.Store(new(time.Now()))
 		return fmt.Errorf("%w: the state machine needs about %v for the %d commands before this one",
 			ErrOverloaded, wait.Round(time.Millisecond), commands)

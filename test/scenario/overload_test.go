@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -87,6 +88,57 @@ func TestSlowMachineRefusesEarly(t *testing.T) {
 			})
 		})
 	}
+}
+
+// busyLeader starts a cluster whose state machines take applyTime for a command, and proposes more commands than the
+// leader admits without an estimate. The first command is a batch of its own. wait waits for all results.
+func busyLeader(t *testing.T, applyTime time.Duration) (leader *mustertest.Member, wait func()) {
+	t.Helper()
+	leader = startCluster(t, counters{}.options(0, func(_ string, c *counter) statemachine.Memory {
+		c.applyTime = applyTime
+		return c
+	})).Leader(t.Context())
+	var callers sync.WaitGroup
+	for range 33 {
+		callers.Go(func() {
+			if _, err := leader.Propose(t.Context(), []byte("x")); err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+	}
+	return leader, callers.Wait
+}
+
+// A node knows the speed of its state machine only after the first batch. If that batch ends shortly before the
+// deadline of a waiting caller, the caller must still be refused, so that it doesn't hold up the queue.
+func TestCallerIsRefusedAfterALateEstimate(t *testing.T) {
+	const timeout = 2 * time.Second
+	for _, left := range []time.Duration{500 * time.Millisecond, 80 * time.Millisecond, 10 * time.Millisecond} {
+		t.Run(left.String(), func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T) {
+				m, wait := busyLeader(t, timeout-left)
+				defer wait()
+				began := time.Now()
+				_, err := m.Propose(within(t, timeout), []byte("x"))
+				if took := time.Since(began); !errors.Is(err, muster.ErrOverloaded) || took >= timeout {
+					t.Errorf("got %v after %v, want ErrOverloaded before the deadline", err, took)
+				}
+			})
+		})
+	}
+}
+
+// Just before a deadline, every backlog is too long for the caller. That doesn't make the state machine slow.
+func TestShortBacklogIsNoOverload(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		m, wait := busyLeader(t, 100*time.Microsecond)
+		defer wait()
+		_, err := m.Propose(within(t, 2*time.Millisecond), []byte("x"))
+		if errors.Is(err, muster.ErrOverloaded) || why(m, event.CodeApplySlow) {
+			t.Errorf("Propose: %v; why: %v", err, mustertest.Reasons(m.Why()))
+		}
+	})
 }
 
 func TestCallersWithTimeWaitForASlowMachine(t *testing.T) {
