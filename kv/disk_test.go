@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -161,6 +162,30 @@ func TestInterruptEndsTheWaitForRoom(t *testing.T) {
 		t.Errorf("Apply: %v, want %v", err, syscall.ENOSPC)
 	}
 	must(t, d.Close())
+}
+
+// Pebble repeats a failed flush at once, which would keep a CPU busy. A full disk is an error after Interrupt, which
+// a member calls when it begins to stop.
+func TestFailedFlushPauses(t *testing.T) {
+	for _, failure := range []syscall.Errno{syscall.ENOSPC, syscall.EIO} {
+		bubble.Run(t, func(t *testing.T) {
+			const limit = 200
+			var no atomic.Uintptr
+			var failures atomic.Int64
+			d := openOn(t, failingDisk(&no, func(op errorfs.Op) bool { return writesTable(op) && failures.Add(1) <= limit }))
+			d.put("a", "1")
+			d.Interrupt()
+			no.Store(uintptr(failure))
+			if err := d.Prepare(); !errors.Is(err, failure) {
+				t.Errorf("Prepare: %v, want %v", err, failure)
+			}
+			time.Sleep(time.Second)
+			if n := failures.Load(); n > limit {
+				t.Errorf("%v: more than %d attempts in a second", failure, limit)
+			}
+			_ = d.Close()
+		})
+	}
 }
 
 // TestHarmlessErrors checks that errors that lose no data do not stop the store.

@@ -45,12 +45,16 @@ func isFullChunk(b []byte) bool {
 
 // openChecked opens a file for reading. If the file is a table, damage in it stops the engine e, unless e is nil.
 func openChecked(disk vfs.FS, name string, e *Engine, opts ...vfs.OpenOption) (vfs.File, error) {
-	if e != nil && isTable(name) {
-		e.pauseRetry()
+	if !isTable(name) {
+		return disk.Open(name, opts...)
 	}
-	f, err := disk.Open(name, opts...)
-	if err != nil || !isTable(name) {
-		return f, err
+	var f vfs.File
+	err := e.readTable(func() (err error) {
+		f, err = disk.Open(name, opts...)
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	return tableFile{File: f, name: name, engine: e}, nil
 }
@@ -68,10 +72,16 @@ type tableFile struct {
 const maxUnchecked = 256
 
 // ReadAt implements vfs.File.
-func (f tableFile) ReadAt(b []byte, off int64) (int, error) {
-	if f.engine != nil {
-		f.engine.pauseRetry()
-	}
+func (f tableFile) ReadAt(b []byte, off int64) (n int, err error) {
+	err = f.engine.readTable(func() error {
+		n, err = f.readChecked(b, off)
+		return err
+	})
+	return n, err
+}
+
+// readChecked reads from the table, and stops the engine if it meets damage.
+func (f tableFile) readChecked(b []byte, off int64) (int, error) {
 	n, err := f.File.ReadAt(b, off)
 	var cause error
 	switch {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"syscall"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -34,8 +32,7 @@ func damageIn(path string, cause error) error {
 // some of the errors that damage causes. So every error counts as damage, unless the operating
 // system has refused the read for another reason, such as missing permissions.
 func readError(path string, err error) error {
-	_, system := errors.AsType[syscall.Errno](err)
-	if err == nil || errors.Is(err, statemachine.ErrDamaged) || system && !diskio.IsLost(err) {
+	if err == nil || errors.Is(err, statemachine.ErrDamaged) || isSystemError(err) && !diskio.IsLost(err) {
 		return err
 	}
 	return damageIn(path, err)
@@ -44,7 +41,7 @@ func readError(path string, err error) error {
 // engineError is like readError, for an operation that also writes. An I/O error is not taken
 // for damage there, because a write may have caused it.
 func engineError(path string, err error) error {
-	if _, system := errors.AsType[syscall.Errno](err); system && !errors.Is(err, os.ErrNotExist) {
+	if isSystemError(err) && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return readError(path, err)
@@ -54,17 +51,6 @@ func engineError(path string, err error) error {
 // Without this handler, Pebble would end the process.
 func (e *Engine) dataCorruption(info pebble.DataCorruptionInfo) {
 	e.Fail(damageIn(info.Path, info.Details))
-}
-
-// pauseRetry delays the first access to a table after background work has met damage. Pebble repeats that work
-// without a pause until it is closed. backgroundError can't wait itself, because Pebble may hold its mutex.
-func (e *Engine) pauseRetry() {
-	if e.retriesDamage.Load() && e.retriesDamage.Swap(false) {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-e.closing:
-		}
-	}
 }
 
 // Open implements vfs.FS.

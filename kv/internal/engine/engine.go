@@ -36,11 +36,9 @@ type Engine struct {
 	retired sync.WaitGroup // databases that Restore has replaced and that still have readers
 
 	Purge          PurgeLimits
-	RetryDelay     time.Duration // see defaultRetryDelay
-	retryAt        atomic.Int64  // time before which failed background work is not retried, in Unix nanoseconds
-	failedWhenFull atomic.Bool   // the failure before retryAt was a full disk
-	retriesDamage  atomic.Bool   // background work has met damage, and pauseRetry must delay its next attempt
-	closing        chan struct{} // closed by Close
+	RetryDelay     time.Duration              // see defaultRetryDelay
+	lastJobFailure atomic.Pointer[jobFailure] // nil if no background job has to wait; see waitToRetry
+	closing        chan struct{}              // closed by Close
 
 	failOnce sync.Once
 	failed   chan struct{} // closed once failErr is set
@@ -121,6 +119,7 @@ func (e *Engine) resetAfterDamage(err error) error {
 	}
 	err = readError(e.Dir, err)
 	e.Dir, e.failOnce, e.failErr = "", sync.Once{}, nil
+	e.RetryNow()
 	e.failed, e.damaged = make(chan struct{}), make(chan error, 1)
 	return err
 }

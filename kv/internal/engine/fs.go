@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -54,8 +53,8 @@ func (fs engineFS) retry(name string, change func() error) error {
 // Create implements vfs.FS.
 func (fs engineFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	compaction := c == "pebble-compaction" || c == "pebble-blob-file-rewrite"
-	if compaction || c == "pebble-memtable-flush" && !fs.e.failedWhenFull.Load() { // a flush waits for space by itself
-		fs.e.waitToRetry()
+	if flush := c == "pebble-memtable-flush"; flush || compaction {
+		fs.e.waitToCreate(flush)
 	}
 	f := engineFile{fs: fs, name: name, failWhenFull: compaction}
 	if compaction && fs.PathBase(fs.dir) != SnapshotDB { // a restore need not leave room for a log
@@ -89,26 +88,6 @@ func (fs engineFS) Link(from, to string) error {
 func (fs engineFS) Rename(from, to string) error {
 	return fs.retry(to, func() error { return fs.FS.Rename(from, to) })
 }
-
-// waitToRetry delays background work until retryDelay after the last failure. The
-// engine itself would retry in a tight loop.
-func (e *Engine) waitToRetry() {
-	const poll = 100 * time.Millisecond // RetryNow may end the delay
-	for {
-		wait := time.Until(time.Unix(0, e.retryAt.Load()))
-		if wait <= 0 {
-			return
-		}
-		select {
-		case <-time.After(min(wait, poll)):
-		case <-e.closing:
-			return
-		}
-	}
-}
-
-// RetryNow ends the delay of background work that has failed.
-func (e *Engine) RetryNow() { e.retryAt.Store(0) }
 
 // spaceCheckBytes is how much a compaction writes between two checks of the free space.
 const spaceCheckBytes = 128 << 10

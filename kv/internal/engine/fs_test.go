@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -40,4 +42,19 @@ func TestInterruptedSystemCalls(t *testing.T) {
 	if fails, with = maxRepeats+1, syscall.EINTR; !errors.Is(f.SyncData(), syscall.EINTR) {
 		t.Error("a system call is repeated without end")
 	}
+}
+
+// A read that succeeds may be that of a request, so only a read that fails is delayed.
+func TestFailedReadPausesAfterFailedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := New(Options{Logger: slog.New(slog.DiscardHandler)})
+		e.backgroundError(syscall.EMFILE)
+		began := time.Now()
+		if err := e.readTable(func() error { return nil }); err != nil || time.Since(began) != 0 {
+			t.Errorf("a read returns %v after %v", err, time.Since(began))
+		}
+		if err := e.readTable(func() error { return syscall.EMFILE }); err == nil || time.Since(began) != shortRetryDelay {
+			t.Errorf("a read without descriptors returns %v after %v", err, time.Since(began))
+		}
+	})
 }

@@ -69,10 +69,6 @@ func (e *Engine) TableOptions(d *Database) sstable.WriterOptions {
 	return o.MakeWriterOptions(0, d.DB.TableFormat())
 }
 
-// defaultRetryDelay is the time after a failure until background work of the engine
-// is tried again.
-const defaultRetryDelay = 5 * time.Second
-
 // engineFormat is the format of the engine's files. It does not follow the engine's
 // version: snapshots are also sent to members of other releases, and the previous
 // release can't open a store in a newer format. Raise it one release after the
@@ -88,18 +84,16 @@ const engineFormat = pebble.FormatValueSeparation
 // written or read, and stops the store: a member that can't flush can't compact its
 // log.
 func (e *Engine) backgroundError(err error) {
-	full := diskio.IsFull(err) && e.Room.Active() || errors.Is(err, errNoRoomToCompact)
+	if errors.Is(err, pebble.ErrCancelledCompaction) {
+		return
+	}
+	e.lastJobFailure.Store(&jobFailure{at: time.Now(), err: err})
 	switch {
-	case errors.Is(err, pebble.ErrCancelledCompaction):
 	case IsDamage(err):
-		e.retriesDamage.Store(true)
 		e.Fail(readError(e.Dir, err))
-	case full, diskio.IsTemporary(err):
-		e.failedWhenFull.Store(full)
-		e.retryAt.Store(time.Now().Add(e.RetryDelay).UnixNano())
+	case diskio.IsFull(err) && e.Room.Active(), errors.Is(err, errNoRoomToCompact), diskio.IsTemporary(err):
 		e.Logger.Warn("kv: background work failed; trying again", "err", err.Error()) // slog would print Pebble's stack trace
 	default:
-		e.retriesDamage.Store(true) // Pebble marks only some of the errors that damage causes
 		e.Fail(fmt.Errorf("background write failed: %w", err))
 	}
 }
