@@ -51,6 +51,9 @@ func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInf
 		if !r.s.isCaughtUp() {
 			r.holdWhileCatchingUp(ctx)
 		}
+		if r.s.reserve.WillFill() { // the disk may be full before the next regular decision
+			r.awaitVerdict(ctx)
+		}
 		if cause := r.verdict.Load().cause; cause != nil {
 			return nil, sendAway(ctx, cause)
 		}
@@ -99,7 +102,7 @@ func (r *redirect) isJoining() bool {
 	return g.Applied == 0 && g.Leader != g.Self
 }
 
-// awaitVerdict gives a member whose disk has just become full the time to find another member that serves.
+// awaitVerdict gives a member whose disk is full, or about to fill up, the time to find another member that serves.
 func (r *redirect) awaitVerdict(ctx context.Context) {
 	v := r.verdict.Load()
 	if v.cause != nil || len(r.s.node.Status().Members) < 2 {

@@ -65,6 +65,30 @@ func checkServing(ctx context.Context, h *servertest.Host, want bool) error {
 	return nil
 }
 
+// A put that is proposed can't be sent away any more, and times out if the disk fills up before it is applied.
+func TestPutIsSentAwayAsSoonAsTheDiskIsAboutToFill(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		c.Found(3, func(h *servertest.Host) { h.SetCapacity(100<<20, 0) })
+		full := c.Followers()[0]
+		kv := pb.NewKVClient(full.Conn())
+		time.Sleep(2 * time.Second)
+		u, _ := full.Disk().Usage(servertest.DataDir)
+		full.SetCapacity(int64(u.Total-u.Free)+3<<20, 0)
+		for range 100 {
+			_, health := full.Get(t.Context(), "/health")
+			_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 50_000)})
+			if health == nil && err == nil {
+				continue
+			}
+			if !strings.Contains(fmt.Sprint(err), "about to fill up") {
+				t.Errorf("/health says %v, and a put ends with %v", health, err)
+			}
+			return
+		}
+		t.Error("the member has not noticed that its disk fills up")
+	})
+}
+
 func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {

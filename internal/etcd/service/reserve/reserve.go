@@ -210,13 +210,13 @@ func (r *Reserve) Check(ctx context.Context) {
 // Refuses reports whether puts are refused for lack of space.
 func (r *Reserve) Refuses() bool { return r != nil && r.state.Load().refuses }
 
-// WillFill reports whether this member's disk is about to fill up, while the cluster goes on taking puts.
+// WillFill reports whether this member's disk is about to fill up, while the cluster may go on taking puts.
 func (r *Reserve) WillFill() bool {
 	if r == nil {
 		return false
 	}
 	st := r.state.Load()
-	return st.spared && st.nearlyFull()
+	return (st.spared || st.undecided) && st.nearlyFull()
 }
 
 // Unreserved returns how many of the free bytes are not part of the reserve.
