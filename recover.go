@@ -67,7 +67,7 @@ func (r *Inspection) LacksWrites() bool { return (*recovery.Report)(r).LacksWrit
 
 // Compare returns a positive number if r is the better member to re-form the cluster
 // around, because its log is more up to date (Raft thesis, section 3.6.1). Within a generation,
-// BestCopy and LacksWrites count for more than the logs.
+// BestCopy and LacksWrites count for more than the logs. If the logs are equal, a member without Damage is better.
 func (r *Inspection) Compare(o *Inspection) int {
 	rank := func(r *Inspection) int {
 		switch {
@@ -78,8 +78,14 @@ func (r *Inspection) Compare(o *Inspection) int {
 		}
 		return 0
 	}
+	intact := func(r *Inspection) int {
+		if r.Damage == "" {
+			return 1
+		}
+		return 0
+	}
 	return cmp.Or(cmp.Compare(r.Generation, o.Generation), rank(r)-rank(o),
-		cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex))
+		cmp.Compare(r.LastTerm, o.LastTerm), cmp.Compare(r.LastIndex, o.LastIndex), intact(r)-intact(o))
 }
 
 // Report is the name under which [Reformation] embeds an [Inspection].

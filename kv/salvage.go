@@ -58,6 +58,9 @@ func InspectStopped(ctx context.Context, fs vfs.FS, dir string) (*Stopped, error
 	return s, nil
 }
 
+// Exists reports whether the directory has a database.
+func (s *Stopped) Exists() bool { return s.path != "" }
+
 // Copy writes all intact data to the empty directory dir, which [Store.Open] can then open. If the store is damaged,
 // the caller should first set s.Applied if it knows that index, and Copy replaces s.Damage by a list of all damage
 // that it has met.

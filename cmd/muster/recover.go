@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/salvage"
 )
 
 func (a *app) recoverCommand() *cobra.Command {
@@ -37,15 +38,15 @@ were put back from copies that were taken at different times.
 
 // offlineCommand sets up a command that works on the data directory of a stopped member.
 // It adds the flags --data-dir and --output to cmd, and makes cmd call run.
-func (a *app) offlineCommand(cmd *cobra.Command, run func(dir string, out *output) error) *cobra.Command {
+func (a *app) offlineCommand(cmd *cobra.Command, run func(ctx context.Context, dir string, out *output) error) *cobra.Command {
 	cmd.Args = noArgs
 	dir := cmd.Flags().String("data-dir", "", "data directory of the stopped member")
 	out := a.newOutput(cmd.Flags())
-	cmd.RunE = func(*cobra.Command, []string) error {
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *dir == "" {
 			return exit.Usagef("--data-dir is missing: it names the data directory of the stopped member")
 		}
-		return run(*dir, out)
+		return run(cmd.Context(), *dir, out)
 	}
 	return cmd
 }
@@ -54,8 +55,8 @@ func (a *app) inspectCommand() *cobra.Command {
 	return a.offlineCommand(&cobra.Command{
 		Use:   "inspect --data-dir DIR",
 		Short: "Show what the data directory of a stopped member contains; changes nothing",
-	}, func(dir string, out *output) error {
-		r, err := muster.Inspect(dir)
+	}, func(ctx context.Context, dir string, out *output) error {
+		r, err := inspect(ctx, dir)
 		if err != nil {
 			return err
 		}
@@ -82,11 +83,11 @@ data directories.
 The command does not ask for confirmation: confirm with --cluster or --yes. Without
 them it only shows what it would do. If it is interrupted, for example by a power
 failure, run it again or start the member: both complete the change.`,
-	}, func(dir string, out *output) error {
+	}, func(ctx context.Context, dir string, out *output) error {
 		if opt.Cluster == "" && !yes {
-			return a.proposeForceNew(dir)
+			return a.proposeForceNew(ctx, dir)
 		}
-		r, err := muster.ForceNew(dir, opt)
+		r, err := forceNew(ctx, dir, opt)
 		if err != nil && r.NeedsOutdated() {
 			return exit.WithHint(err, "To use this member all the same, add --outdated.")
 		}
@@ -102,15 +103,44 @@ failure, run it again or start the member: both complete the change.`,
 	return cmd
 }
 
-// proposeForceNew shows what force-new would do, and how to confirm it.
-func (a *app) proposeForceNew(dir string) error {
+// inspect is like [muster.Inspect], and also checks that the member's data suffices for a start.
+func inspect(ctx context.Context, dir string) (muster.Inspection, error) {
 	r, err := muster.Inspect(dir)
+	if err == nil {
+		_, err = salvage.MarkUnfit(ctx, &r)
+	}
+	return r, err
+}
+
+// forceNew is like [muster.ForceNew], but refuses a member that could not start afterwards. The operator would
+// otherwise give up the other members, which may have the last intact copy.
+func forceNew(ctx context.Context, dir string, opt muster.ForceNewOptions) (muster.Reformation, error) {
+	r, err := muster.Inspect(dir)
+	if err != nil {
+		return muster.Reformation{}, err
+	}
+	switch unfit, err := salvage.MarkUnfit(ctx, &r); {
+	case err != nil:
+		return muster.Reformation{}, err
+	case unfit:
+		return muster.Reformation{}, unfitError(&r)
+	}
+	return muster.ForceNew(dir, opt)
+}
+
+func unfitError(r *muster.Inspection) error {
+	return &exit.Error{Code: exit.Data, Err: fmt.Errorf("the cluster can't be re-formed from this member: %s", r.Unfit)}
+}
+
+// proposeForceNew shows what force-new would do, and how to confirm it.
+func (a *app) proposeForceNew(ctx context.Context, dir string) error {
+	r, err := inspect(ctx, dir)
 	if err != nil {
 		return err
 	}
 	printInspection(a.err, &r)
 	if r.Unfit != "" && !r.NeedsOutdated() {
-		return &exit.Error{Code: exit.Data, Err: fmt.Errorf("the cluster can't be re-formed from this member: %s", r.Unfit)}
+		return unfitError(&r)
 	}
 	return exit.WithHint(exit.Usagef("nothing was changed, because the change was not confirmed"),
 		fmt.Sprintf("It would give up %s, and all writes after index %d of the log. Compare this member\n"+
@@ -141,7 +171,7 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		line("outdated", "%s", r.Outdated)
 	}
 	if r.Damage != "" {
-		line("damaged", "%s; the member tries to repair that when it starts after force-new", r.Damage)
+		line("damaged", "%s", r.Damage)
 	}
 	line("last entry", "term %d, index %d", r.LastTerm, r.LastIndex)
 	line("term", "%d", r.Term)
@@ -174,6 +204,9 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 	printf(w, "\nTo compare with other survivors: generation %d, last term %d, last index %d.\n",
 		r.Generation, r.LastTerm, r.LastIndex)
 	fmt.Fprintln(w, "The first number that differs decides: the member with the higher one has more data.")
+	if r.Damage != "" {
+		fmt.Fprintln(w, "This member repairs its damage when it starts after force-new. Prefer an intact member with the same numbers.")
+	}
 	if r.Role() == cluster.Learner {
 		fmt.Fprintln(w, "This member is a learner: it may lack the newest committed entries.")
 	}

@@ -84,7 +84,7 @@ func reform(ctx context.Context, stored *muster.Inspection) (warning string, err
 		return "", exit.WithHint(exit.Usagef("--force-new-cluster would split the cluster, because %s", cause),
 			"Start this member without the flag, or stop the others first. `muster why` explains what the cluster waits for.")
 	}
-	r, err := muster.ForceNew(stored.Dir, muster.ForceNewOptions{})
+	r, err := forceNew(ctx, stored.Dir, muster.ForceNewOptions{})
 	if err != nil {
 		return "", exit.WithHint(fmt.Errorf("--force-new-cluster: %w", err),
 			fmt.Sprintf("`muster recover force-new --data-dir %s` shows what this member holds, and has more options.", stored.Dir))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/etcd/salvage"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/testkit/servertest"
@@ -254,19 +255,44 @@ func (r *run) stopAll() (release func()) {
 	}
 }
 
-// reform stops all members, runs `muster recover force-new` on one, and starts the others with empty data
-// directories. If keep is nil, it takes the member with the most data according to `muster recover inspect`.
-func (e *episode) reform(keep *member) {
-	var best *muster.Inspection
-	named := keep != nil
-	defer e.stopAll()()
-	for _, m := range e.all() {
+// inspect runs `muster recover inspect` on stopped members. It returns the best member that force-new accepts, and
+// the best one for which the command advises to save what is intact. Either may be nil.
+func (e *episode) inspect(candidates ...*member) (fit, damaged *member) {
+	found := map[*member]*muster.Inspection{}
+	better := func(m, than *member) bool { return than == nil || found[m].Compare(found[than]) > 0 }
+	for _, m := range candidates {
 		report, err := recovery.Inspect(servertest.DataDir, recovery.Options{FS: fsys.FromContext(m.Context())})
-		found := (*muster.Inspection)(&report)
-		e.say("%s has the last term %d and the last index %d; unfit: %q, error: %v", m.Name, found.LastTerm, found.LastIndex, found.Unfit, err)
-		if fit := err == nil && (found.Unfit == "" || found.NeedsOutdated()); fit && !named && (best == nil || found.Compare(best) > 0) {
-			keep, best = m, found
+		r := (*muster.Inspection)(&report)
+		if found[m] = r; err == nil {
+			_, err = salvage.MarkUnfit(m.Context(), r)
 		}
+		e.say("%s has the last term %d and the last index %d; damage: %q, unfit: %q, error: %v",
+			m.Name, r.LastTerm, r.LastIndex, r.Damage, r.Unfit, err)
+		switch {
+		case err == nil && (r.Unfit == "" || r.NeedsOutdated()) && better(m, fit):
+			fit = m
+		case strings.Contains(fmt.Sprint(r.Unfit, err), "muster snapshot save") && better(m, damaged):
+			damaged = m
+		}
+	}
+	return fit, damaged
+}
+
+// reform stops all members, runs `muster recover force-new` on one, and starts the others with empty data
+// directories. It takes the named member, or the one with the most data if named is nil or unfit. If all members are
+// unfit, it saves what is intact.
+func (e *episode) reform(named *member) {
+	defer e.stopAll()()
+	var keep, damaged *member
+	if named != nil {
+		keep, _ = e.inspect(named)
+	}
+	if keep == nil {
+		keep, damaged = e.inspect(e.all()...)
+	}
+	if keep == nil && damaged != nil {
+		e.salvage(damaged)
+		return
 	}
 	if keep == nil {
 		e.fail("the cluster can't be re-formed around any member")

@@ -228,8 +228,12 @@ func explains(r *salvage.Report, key []byte, revision int64) bool {
 // check starts the damaged member. Either it has all writes, or it names the command that saves the rest.
 func (m *member) check(what string) (started bool, r salvage.Report) {
 	m.t.Helper()
+	unfit, _ := salvage.MarkUnfit(m.Context(), &muster.Inspection{Dir: servertest.DataDir})
 	err := m.run()
 	if err == nil {
+		if unfit {
+			m.t.Fatalf("%s: the member starts, although force-new would refuse it", what)
+		}
 		if lacking := m.lacking(m.Host); len(lacking) > 0 {
 			m.t.Fatalf("%s: the member runs without %d writes", what, len(lacking))
 		}
@@ -426,6 +430,47 @@ func TestLastSurvivorIsReformedDespiteDamage(t *testing.T) {
 			}
 		}
 	})
+}
+
+// After force-new the operator gives up the other members, so it must not accept a member that can't start.
+func TestMemberThatCannotStartIsUnfit(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		crashed bool // so the store lacks the entries
+		files   string
+		unfit   bool
+	}{
+		{"an entry that only the log has", true, "log/*.log", true},
+		{"an entry that the store has", false, "log/*.log", false},
+		{"the log and the store", false, "log/*.log machine/*/*.sst", true},
+		{"only the store", false, "machine/*/*.sst", false},
+	} {
+		servertest.Run(t, func(t *testing.T, cluster *servertest.Cluster) {
+			m := found(t, cluster, 2, false)
+			m.put(10, 100)
+			for _, h := range cluster.Running() {
+				if c.crashed || h != m.Host {
+					h.Kill()
+				}
+			}
+			m.Stop()
+			for pattern := range strings.FieldsSeq(c.files) {
+				m.harmValue(m.oldestKey(), pattern)
+			}
+			opt := recovery.Options{FS: m.Disk()}
+			report, err := recovery.Inspect(servertest.DataDir, opt)
+			m.must(err)
+			unfit, err := salvage.MarkUnfit(m.Context(), (*muster.Inspection)(&report))
+			if err != nil || unfit != c.unfit || unfit != strings.Contains(report.Unfit, "muster snapshot save") {
+				t.Errorf("%s: unfit: %t, %q, error: %v", c.name, unfit, report.Unfit, err)
+			}
+			_, err = recovery.ForceNew(servertest.DataDir, opt)
+			m.must(err)
+			if started, _ := m.check(c.name); started == c.unfit {
+				t.Errorf("%s: started: %t", c.name, started)
+			}
+		})
+	}
 }
 
 // Members that keep their votes and their entries need no quorum for the repair.

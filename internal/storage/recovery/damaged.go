@@ -63,7 +63,7 @@ func (p *stopped) readRemains() error {
 	p.damage, p.stateErr = firstLine(p.cause), r.StateErr
 	if lost := r.Log.Reach(h.Image, raftlog.Intact) + 1; lost <= r.Last {
 		p.damage += fmt.Sprintf("; entry %d is in neither the log nor the snapshot, "+
-			"so the member starts only if its state machine has it", lost)
+			"so the member needs an intact state machine that has applied it", lost)
 	}
 	if reform := r.State.Reform; r.Reforming() {
 		h.Replayed.Membership.Reform(reform.Only, reform.Generation, reform.Index)
