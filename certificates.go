@@ -153,7 +153,14 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	if revoked, certain := a.keyring.Revoked(cert); certain {
 		return revoked, nil
 	}
-	if err := a.node.node().SyncKeyring(ctx); err != nil {
+	if _, err := a.node.ReadAhead(ctx); err != nil { // unlike SyncKeyring, it doesn't wait for a busy state machine
+		return true, err
+	}
+	a.node.node().UpdateKeyring()
+	if revoked, certain := a.keyring.Revoked(cert); certain {
+		return revoked, nil
+	}
+	if err := a.node.node().SyncKeyring(ctx); err != nil { // it reports why a newer record can't be used
 		return true, err
 	}
 	return a.Revoked(cert), nil
