@@ -1,13 +1,17 @@
 package kv
 
 import (
-	"maps"
+	"math"
 	"slices"
+	"sort"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/musterhq/muster/kv/internal/auth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -19,7 +23,8 @@ var _ statemachine.Previewer = (*Store)(nil)
 
 // previewed is a command that is in the log and not applied.
 type previewed struct {
-	index uint64
+	index  uint64
+	serial uint64 // rises in the order of the log, also within an entry that has several commands
 	*command
 }
 
@@ -30,34 +35,68 @@ const maxPreviewed = 100_000
 // preview holds the previewed commands.
 type preview struct {
 	leases, users previewList // the commands that can change leases, and those that can change users
+	logins        previewList // kept apart, because there may be many, and an outlook needs only the one of a token
+	serial        uint64      // of the last command; only Preview uses it
 
 	// The last results of AuthOutlook: for the whole log, and for a part of it. Each renewal needs them.
 	wholeAuth, partialAuth atomic.Pointer[cachedAuthOutlook]
 }
 
+func (p *preview) lists() [3]*previewList { return [...]*previewList{&p.leases, &p.users, &p.logins} }
+
 // previewList is a list of previewed commands, in the order of the log.
 type previewList struct {
 	mu      sync.Mutex
 	list    []previewed // the elements never change, so readers need no copy
-	skipped uint64      // the index of the last command that didn't fit, or 0; see maxPreviewed
+	missing gap
+}
+
+// gap is a range of log indexes in which a previewList may lack commands. The zero gap is empty.
+type gap struct{ first, last uint64 }
+
+// overlaps reports whether g contains an index that is greater than applied and at most through.
+func (g gap) overlaps(applied, through uint64) bool {
+	return max(g.first, applied+1) <= min(g.last, through)
+}
+
+// extend makes g contain the indexes from first to last.
+func (g *gap) extend(first, last uint64) {
+	if g.last != 0 {
+		first, last = min(first, g.first), max(last, g.last)
+	}
+	*g = gap{first, last}
 }
 
 // Preview implements [statemachine.Previewer].
 func (s *Store) Preview(first uint64, entries []statemachine.Entry) {
 	p := &s.preview
-	p.leases.dropFrom(first)
-	p.users.dropFrom(first)
+	for _, l := range p.lists() {
+		l.dropFrom(first)
+	}
 	for _, e := range entries {
 		c := decodeForPreview(e)
 		if c == nil || e.Index <= s.engine.State().Applied {
 			continue
 		}
-		if _, login := c.request.(*pb.InternalAuthenticateRequest); !login {
-			p.leases.add(previewed{e.Index, c})
+		p.serial++
+		next := previewed{e.Index, p.serial, c}
+		if _, login := c.request.(*pb.InternalAuthenticateRequest); login {
+			p.logins.add(next)
+			continue
 		}
+		p.leases.add(next)
 		if c.op == opAuth || c.op == opMigration {
-			p.users.add(previewed{e.Index, c})
+			p.users.add(next)
 		}
+	}
+}
+
+// PreviewGap implements [statemachine.Previewer].
+func (s *Store) PreviewGap(first, last uint64) {
+	for _, l := range s.preview.lists() {
+		l.mu.Lock()
+		l.missing.extend(first, last)
+		l.mu.Unlock()
 	}
 }
 
@@ -84,16 +123,16 @@ func (p *previewList) add(c previewed) {
 	if len(p.list) < maxPreviewed {
 		p.list = append(p.list, c)
 	} else {
-		p.skipped = c.index
+		p.missing.extend(c.index, c.index)
 	}
 }
 
-// commands returns the list, which is complete after the index skipped. A caller that reads the applied state
-// afterwards misses no command, because commands are dropped only after their changes are visible.
-func (p *previewList) commands() (list []previewed, skipped uint64) {
+// commands returns the list, which is complete outside the gap. A caller that reads the applied state afterwards
+// misses no command, because commands are dropped only after their changes are visible.
+func (p *previewList) commands() ([]previewed, gap) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.list, p.skipped
+	return p.list, p.missing
 }
 
 // dropFrom drops the commands from an index on, which are no longer in the log.
@@ -103,7 +142,11 @@ func (p *previewList) dropFrom(index uint64) {
 	for n := len(p.list); n > 0 && p.list[n-1].index >= index; n-- {
 		p.list = slices.Clip(p.list[:n-1])
 	}
-	p.skipped = min(p.skipped, max(index, 1)-1)
+	if index <= p.missing.first {
+		p.missing = gap{}
+	} else {
+		p.missing.last = min(p.missing.last, index-1)
+	}
 }
 
 // dropThrough drops the commands up to an index, which are applied.
@@ -116,13 +159,20 @@ func (p *previewList) dropThrough(index uint64) {
 	if len(p.list) == 0 {
 		p.list = nil
 	}
+	if p.missing.last <= index {
+		p.missing = gap{}
+	}
 }
 
 func (p *preview) dropThrough(index uint64) {
-	p.leases.dropThrough(index)
-	p.users.dropThrough(index)
-	p.wholeAuth.Store(nil)
-	p.partialAuth.Store(nil)
+	for _, l := range p.lists() {
+		l.dropThrough(index)
+	}
+}
+
+// upTo returns the number of commands whose index is at most the given one.
+func upTo(commands []previewed, index uint64) int {
+	return sort.Search(len(commands), func(i int) bool { return commands[i].index > index })
 }
 
 // mayMigrate reports whether a step of a migration could change leases or users; see applier.fits.
@@ -138,8 +188,8 @@ type LeaseOutlook struct {
 // LeaseOutlook predicts the state of a lease after the previewed commands. The log must have been committed up to
 // the given index before the call.
 func (s *Store) LeaseOutlook(id int64, committed uint64) LeaseOutlook {
-	commands, skipped := s.preview.leases.commands()
-	if skipped > s.engine.State().Applied {
+	commands, missing := s.preview.leases.commands()
+	if missing.overlaps(s.engine.State().Applied, math.MaxUint64) {
 		return LeaseOutlook{}
 	}
 	l := &s.cached.leases
@@ -212,82 +262,117 @@ type AuthOutlook struct {
 	Changes bool   // users or roles differ from that state, or Certain is false
 	Certain bool   // false if only applying the log can show the outcome
 
-	logins       map[string]string // the user of each token that is granted after Applied, and is still valid
-	loggedOut    map[string]bool   // the users whose earlier tokens are invalid
-	allLoggedOut bool
+	before *Auth       // the users at Applied
+	logins []previewed // the logins after Applied, including those that will be refused
+
+	// The serial numbers of commands.
+	revisions    []uint64          // those that raise the revision of the users
+	loggedOut    map[string]uint64 // for each user, the last one before which no token of the user is valid
+	allLoggedOut uint64            // the last one before which no token is valid, or 0
 }
 
-// Login returns the user of a token that a previewed command grants. The token is that of [Tokens.Grant].
+// Login returns the user of a token that a previewed command grants, if the token is still valid. The token is that
+// of [Tokens.Grant].
 func (o AuthOutlook) Login(token string) (user string, ok bool) {
-	user, ok = o.logins[token]
-	return user, ok
+	index, err := strconv.ParseUint(token[strings.LastIndexByte(token, '.')+1:], 10, 64)
+	if err != nil || index == 0 {
+		return "", false
+	}
+	for _, c := range o.logins[upTo(o.logins, index-1):upTo(o.logins, index)] {
+		name := c.request.(*pb.InternalAuthenticateRequest).GetName()
+		changesBefore, _ := slices.BinarySearch(o.revisions, c.serial)
+		outdated := c.caller.Revision < o.before.Revision()+uint64(changesBefore) // see mayRunAuth
+		if outdated || c.serial < max(o.allLoggedOut, o.loggedOut[name]) {
+			continue
+		}
+		// No later command affects whether this user can log in, so o.Auth decides as the users at the login do.
+		_, _, resp, err := o.Auth.Apply(c.request, c.index, nil)
+		if err == nil && resp.(*pb.AuthenticateResponse).GetToken() == token {
+			return name, true
+		}
+	}
+	return "", false
 }
 
 // LogsOut reports whether a previewed command invalidates the tokens that the user had at the index Applied.
-func (o AuthOutlook) LogsOut(user string) bool { return o.allLoggedOut || o.loggedOut[user] }
+func (o AuthOutlook) LogsOut(user string) bool { return o.allLoggedOut != 0 || o.loggedOut[user] != 0 }
 
-// cachedAuthOutlook is the outlook from an applied state up to a command.
+// Affects reports whether the user may have lost a token, a password or a permission since the index Applied. The
+// name "" stands for a caller without a user. If Certain is false, only the commands that could be predicted count.
+func (o AuthOutlook) Affects(user string) bool {
+	return o.Auth.Enabled() && (o.LogsOut(user) || !auth.SameUser(o.before, o.Auth, user))
+}
+
+// cachedAuthOutlook is the outlook from an applied state up to a command, without the logins.
 type cachedAuthOutlook struct {
 	AuthOutlook
 	state *engine.State
-	last  *command
+	last  uint64 // the serial number of the command
 }
 
 // AuthOutlook predicts the users, roles and login tokens after the previewed commands up to the index through. If
 // the store has applied that index, the result is its current state.
 func (s *Store) AuthOutlook(through uint64) AuthOutlook {
-	commands, skipped := s.preview.users.commands()
-	st, cache := s.engine.State(), &s.preview.wholeAuth
-	if min(skipped, through) > st.Applied {
-		return AuthOutlook{Auth: st.Auth, Applied: st.Applied, Changes: true}
+	// In this order, each change that precedes one of the logins is in the list of changes.
+	logins, missingLogins := s.preview.logins.commands()
+	changes, missingChanges := s.preview.users.commands()
+	st := s.engine.State()
+	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, before: st.Auth}
+	if through <= st.Applied {
+		return o
 	}
-	for i, c := range slices.Backward(commands) {
-		switch {
-		case c.index <= st.Applied:
-		case c.index > through:
+	if missingChanges.overlaps(st.Applied, through) {
+		o.Changes, o.Certain = true, false
+		return o
+	}
+	if first, end := upTo(changes, st.Applied), upTo(changes, through); first < end {
+		cache, last := &s.preview.wholeAuth, changes[end-1].serial
+		if end < len(changes) {
 			cache = &s.preview.partialAuth
-		default:
-			o := cache.Load()
-			if o == nil || o.state != st || o.last != c.command {
-				o = &cachedAuthOutlook{predictAuth(st, commands[:i+1]), st, c.command}
-				cache.Store(o)
-			}
-			return o.AuthOutlook
 		}
+		cached := cache.Load()
+		if cached == nil || cached.state != st || cached.last != last {
+			cached = &cachedAuthOutlook{predictAuth(st, changes[first:end]), st, last}
+			cache.Store(cached)
+		}
+		o = cached.AuthOutlook
 	}
-	return AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true}
+	if missingLogins.overlaps(st.Applied, through) {
+		o.Changes, o.Certain = true, false
+	} else if o.Certain {
+		o.logins = logins[upTo(logins, st.Applied):upTo(logins, through)]
+	}
+	return o
 }
 
-// predictAuth returns the users, roles and login tokens that result from applying commands to st. It must decide as
-// applier.execute does.
+// predictAuth returns the users and roles that result from applying commands to st. It must decide as applier.execute
+// does. No alarm refuses a command about users.
 func predictAuth(st *engine.State, commands []previewed) AuthOutlook {
-	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, logins: map[string]string{}, loggedOut: map[string]bool{}}
+	o := AuthOutlook{Auth: st.Auth, Applied: st.Applied, Certain: true, before: st.Auth, loggedOut: map[string]uint64{}}
 	for _, c := range commands {
-		if c.index <= st.Applied {
-			continue
-		}
 		if c.op == opMigration && mayMigrate(st) {
 			o.Changes, o.Certain = true, false
 			break
 		}
-		login, isLogin := c.request.(*pb.InternalAuthenticateRequest)
-		if c.op != opAuth || !isLogin && st.Migration.ReadOnly() || mayRunAuth(o.Auth, c.command) != nil {
+		if c.op != opAuth || st.Migration.ReadOnly() || mayRunAuth(o.Auth, c.command) != nil {
 			continue
 		}
-		next, _, resp, err := o.Auth.Apply(c.request, c.index, nil)
+		next, _, _, err := o.Auth.Apply(c.request, c.index, nil)
 		if err != nil {
 			continue
 		}
-		o.Auth, o.Changes = next, o.Changes || next != o.Auth
-		if isLogin {
-			o.logins[resp.(*pb.AuthenticateResponse).GetToken()] = login.GetName()
-		} else if _, disables := c.request.(*pb.AuthDisableRequest); disables {
-			o.allLoggedOut = true
-			clear(o.logins)
-		} else if user, ok := loggedOutBy(c.request); ok {
-			o.loggedOut[user] = true
-			maps.DeleteFunc(o.logins, func(_, owner string) bool { return owner == user })
+		if next.Revision() != o.Auth.Revision() {
+			o.revisions = append(o.revisions, c.serial)
 		}
+		// A login is refused before authentication is enabled, and before its user is added.
+		if next.Enabled() != o.Auth.Enabled() {
+			o.allLoggedOut = c.serial
+		} else if add, ok := c.request.(*pb.AuthUserAddRequest); ok {
+			o.loggedOut[add.GetName()] = c.serial
+		} else if user, ok := loggedOutBy(c.request); ok {
+			o.loggedOut[user] = c.serial
+		}
+		o.Auth, o.Changes = next, o.Changes || next != o.Auth
 	}
 	return o
 }

@@ -18,6 +18,7 @@ func TestAuthOutlookEqualsTheAppliedState(t *testing.T) {
 	tokens, random := tokenMap{}, rand.New(rand.NewPCG(1, 2))
 	s, names := openDriver(t, Options{FS: vfs.NewMem(), Tokens: tokens}).Store, []string{"root", "root", "ann"}
 	logins := 0
+	alarms := []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT}
 	for index := uint64(0); index < 2000; {
 		var entries []statemachine.Entry
 		for range 1 + random.IntN(8) {
@@ -32,6 +33,12 @@ func TestAuthOutlookEqualsTheAppliedState(t *testing.T) {
 			command, err := EncodeAuth(requests[random.IntN(len(requests))])
 			if err != nil {
 				t.Fatal(err)
+			}
+			if random.IntN(20) == 0 {
+				action := pb.AlarmRequest_ACTIVATE + pb.AlarmRequest_AlarmAction(random.IntN(2))
+				if command, err = EncodeAlarm(&pb.AlarmRequest{Action: action, Alarm: alarms[random.IntN(2)]}); err != nil {
+					t.Fatal(err)
+				}
 			}
 			caller := Caller{Name: names[random.IntN(len(names))], Revision: s.Auth().Revision() + random.Uint64N(3)}
 			entries = append(entries, statemachine.Entry{Index: index, Command: EncodeAs(caller, command)})
@@ -89,6 +96,77 @@ func TestPreviewIsBounded(t *testing.T) {
 		}
 		if o := s.LeaseOutlook(2, 2); o.Certain != (applied == 2) {
 			t.Errorf("at index %d, the outlook is %+v", applied, o)
+		}
+	}
+}
+
+// previewAuth previews requests of root in one entry of the log, and returns their commands.
+func previewAuth(t *testing.T, s *Store, index uint64, requests ...proto.Message) (entries []statemachine.Entry) {
+	for _, r := range requests {
+		command, err := EncodeAuth(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries = append(entries, statemachine.Entry{Index: index, Command: EncodeAs(Caller{Name: "root", Revision: 99}, command)})
+	}
+	s.Preview(index, entries)
+	return entries
+}
+
+var enableAuthRequests = []proto.Message{
+	&pb.AuthUserAddRequest{Name: "root"}, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}, &pb.AuthEnableRequest{},
+}
+
+func TestOrderOfLoginsWithinAnEntry(t *testing.T) {
+	s := openDriver(t, Options{FS: vfs.NewMem()}).Store
+	previewAuth(t, s, 1, enableAuthRequests...)
+	previewAuth(t, s, 2, &pb.InternalAuthenticateRequest{Name: "root", SimpleToken: "old"},
+		&pb.AuthUserChangePasswordRequest{Name: "root"}, &pb.InternalAuthenticateRequest{Name: "root", SimpleToken: "new"})
+	for token, want := range map[string]bool{"old.2": false, "new.2": true, "new.1": false, "other.2": false, "new": false} {
+		if _, ok := s.AuthOutlook(2).Login(token); ok != want {
+			t.Errorf("the token %s is valid: %t", token, ok)
+		}
+	}
+}
+
+// etcd's client logs in for each stream, so many logins may wait for a stalled applier.
+func TestCostOfLoginIsIndependentOfPendingLogins(t *testing.T) {
+	s := openDriver(t, Options{FS: vfs.NewMem()}).Store
+	previewAuth(t, s, 1, enableAuthRequests...)
+	index := uint64(1)
+	login := func() {
+		index++
+		previewAuth(t, s, index, &pb.InternalAuthenticateRequest{Name: "root", SimpleToken: "t"})
+		if _, ok := s.AuthOutlook(index).Login(fmt.Sprint("t.", index)); !ok {
+			t.Fatalf("the login at index %d is refused", index)
+		}
+	}
+	if first, later := testing.AllocsPerRun(300, login), testing.AllocsPerRun(300, login); later > first+20 {
+		t.Errorf("a login needs %v allocations at first, and then %v", first, later)
+	}
+}
+
+// An uncertain outlook has the applied users, for whom authentication may be disabled. So a gap must not make the
+// indexes before it uncertain.
+func TestOutlookIsCertainUpToAGap(t *testing.T) {
+	for name, open := range map[string]func(*Store){
+		"snapshot": func(s *Store) { s.PreviewGap(2, 3) },
+		"too many commands": func(s *Store) {
+			entries := previewAuth(t, s, 3, &pb.InternalAuthenticateRequest{Name: "root"})
+			s.Preview(3, slices.Repeat(entries, maxPreviewed+1))
+		},
+	} {
+		s := openDriver(t, Options{FS: vfs.NewMem()}).Store
+		previewAuth(t, s, 1, enableAuthRequests...)
+		open(s)
+		if o := s.AuthOutlook(1); !o.Certain || !o.Auth.Enabled() {
+			t.Errorf("%s: the outlook before the gap is %+v", name, o)
+		}
+		if s.AuthOutlook(4).Certain {
+			t.Errorf("%s: the outlook after the gap is certain", name)
+		}
+		if s.Preview(2, nil); !s.AuthOutlook(4).Certain {
+			t.Errorf("%s: the gap remains after its entries were replaced", name)
 		}
 	}
 }

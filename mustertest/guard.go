@@ -122,6 +122,12 @@ func (g *guard) Preview(first uint64, entries []statemachine.Entry) {
 	}
 }
 
+func (g *guard) PreviewGap(first, last uint64) {
+	if p, ok := g.Machine.(statemachine.Previewer); ok {
+		p.PreviewGap(first, last)
+	}
+}
+
 func (g *guard) ImageBytes() (size int64, settled bool) {
 	if s, ok := g.Machine.(statemachine.Sized); ok {
 		return s.ImageBytes()

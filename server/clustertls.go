@@ -92,7 +92,7 @@ func (s *Server) newGate() *gate.Gate {
 	}
 	return &gate.Gate{
 		Trusts: s.authority.Trusts, Revocations: s.authority, Gateway: s.gateway, Clock: s.services.Clock,
-		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api}, UsesAhead: etcdapi.UsesUsersAhead,
+		Users: s.api, UsersAhead: etcdapi.UsersAhead{Server: s.api},
 	}
 }
 

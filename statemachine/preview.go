@@ -11,4 +11,11 @@ type Previewer interface {
 	// Preview is called before Apply gets the commands, from another goroutine, and possibly during Apply. It must
 	// not block, and must not retain entries after it returns.
 	Preview(first uint64, entries []Entry)
+
+	// PreviewGap is called if the previewed commands from the index first to the index last may be incomplete or wrong,
+	// because this member has received a snapshot or can't read its log. The machine can predict nothing across the
+	// gap until it has applied or restored last. A later call of Preview ends the gap before its own argument first.
+	//
+	// PreviewGap is called from the same goroutine as Preview, and must not block.
+	PreviewGap(first, last uint64)
 }

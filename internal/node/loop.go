@@ -43,6 +43,7 @@ func (n *Node) loop() {
 		n.read(in.reads)
 		n.in.recycle(in)
 		n.m.Drive()
+		n.previewCommit()
 		n.finishCommits()
 		n.commitKeyrings()
 		n.recordConfirmedReads()

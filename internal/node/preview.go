@@ -17,6 +17,7 @@ import (
 // preview is what the node knows about the entries of its log that are not applied.
 type preview struct {
 	incomplete atomic.Bool                      // the log could not be read at the start
+	committed  atomic.Uint64                    // see cluster.Glance.Previewed
 	keyring    atomic.Pointer[committedKeyring] // the newest change of the keyring that took effect at its commit, or nil
 
 	// Owned by the event loop.
@@ -65,6 +66,7 @@ func (n *Node) previewStored(snapshot, opened uint64) {
 		entries, err := log.Entries(next, log.LastIndex()+1, 1<<20)
 		if err != nil { // the node reports the error when raft needs the entry
 			n.preview.incomplete.Store(true)
+			n.previewGap(next, log.LastIndex())
 			return
 		}
 		n.previewEntries(next, entries)
@@ -76,12 +78,7 @@ func (n *Node) previewStored(snapshot, opened uint64) {
 // state machine. It is called on the event loop.
 func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
 	p := &n.preview
-	p.keyrings = slices.DeleteFunc(p.keyrings, func(k loggedKeyring) bool { return k.index >= first })
-	for _, c := range p.commits {
-		if c.index >= first {
-			c.index = 0
-		}
-	}
+	p.dropFrom(first)
 	machine, previews := n.cfg.Disk.Machine.(statemachine.Previewer)
 	for _, e := range entries {
 		index, data := e.GetIndex(), e.GetData()
@@ -107,6 +104,42 @@ func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
 		machine.Preview(first, p.commands)
 		clear(p.commands)
 		p.commands = p.commands[:0]
+	}
+}
+
+// dropFrom forgets the entries from an index on, which are no longer in the log.
+func (p *preview) dropFrom(index uint64) {
+	p.keyrings = slices.DeleteFunc(p.keyrings, func(k loggedKeyring) bool { return k.index >= index })
+	for _, c := range p.commits {
+		if c.index >= index {
+			c.index = 0
+		}
+	}
+}
+
+// previewSnapshot records that a received snapshot replaces the whole log, including entries below the snapshot's
+// index that were never committed.
+func (n *Node) previewSnapshot(index uint64) {
+	n.preview.snapshot = index
+	n.preview.dropFrom(0)
+	n.previewGap(0, index)
+	n.previewEntries(index+1, nil)
+}
+
+// previewGap calls [statemachine.Previewer.PreviewGap], if the state machine has that method.
+func (n *Node) previewGap(first, last uint64) {
+	if machine, ok := n.cfg.Disk.Machine.(statemachine.Previewer); ok {
+		machine.PreviewGap(first, last)
+	}
+}
+
+// previewCommit publishes the commit index up to which the log is previewed. The node's own commit index rises
+// earlier, when the state machine may still know commands that the leader has overwritten.
+func (n *Node) previewCommit() {
+	committed := n.live.committed.Load()
+	n.preview.committed.Store(committed)
+	if held := n.m.HeldSnapshot(); held > committed { // the log gets no entries until the applier is idle
+		n.previewGap(committed+1, held)
 	}
 }
 

@@ -39,9 +39,7 @@ func (b *runtime) Append(j member.AppendJob) {
 	n := (*Node)(b)
 	if j.Image != nil {
 		b.backlog.queuedIndex.Store(j.Image.Index) // the entries up to a received snapshot are never applied
-		// The snapshot replaces the whole log, including entries below its index that were never committed.
-		b.preview.snapshot = j.Image.Index
-		n.previewEntries(0, nil)
+		n.previewSnapshot(j.Image.Index)
 	}
 	if entries := j.Append.Entries; len(entries) > 0 {
 		n.previewEntries(entries[0].GetIndex(), entries)
@@ -117,6 +115,7 @@ func (b *runtime) Unknown(seq uint64) {
 func (b *runtime) ReadDone(r replica.ReadDone) {
 	if x := b.reading[r.Token]; x != nil {
 		delete(b.reading, r.Token)
+		(*Node)(b).previewCommit()
 		(*Node)(b).commitKeyrings()
 		x.finish(r.Index, nil)
 	}

@@ -60,6 +60,7 @@ func (n *Node) Glance() cluster.Glance {
 	g := cluster.Glance{ClusterID: s.ClusterID, Self: s.Self.ID, Alias: s.Self.Alias, Leader: s.Leader, Term: s.Term}
 	g.Committed = n.live.committed.Load()
 	g.Applied = n.live.applied.Load()
+	g.Previewed = n.preview.committed.Load()
 	if v.CutOff {
 		g.Leader = 0 // so that clients that need a leader use another member
 	}

@@ -271,6 +271,14 @@ func (m *Member) scheduleFailoverStep() {
 	})
 }
 
+// HeldSnapshot calls [replica.Replica.HeldSnapshot]. It returns 0 if the node is in no cluster.
+func (m *Member) HeldSnapshot() uint64 {
+	if m.rep == nil {
+		return 0
+	}
+	return m.rep.HeldSnapshot()
+}
+
 // ConfirmedReads calls [replica.Replica.ConfirmedReads]. The node must be in a cluster.
 func (m *Member) ConfirmedReads(f func(token, index uint64)) { m.rep.ConfirmedReads(f) }
 

@@ -3,10 +3,8 @@ package etcdapi
 import (
 	"context"
 	"math"
-	"strings"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
@@ -22,14 +20,16 @@ import (
 // wholeLog is an index after the end of the log.
 const wholeLog = math.MaxUint64
 
-// UsesUsersAhead reports whether calls of a gRPC method are checked against [UsersAhead].
-func UsesUsersAhead(method string) bool {
-	return method == pb.Lease_LeaseKeepAlive_FullMethodName || method == pb.Auth_Authenticate_FullMethodName
+// usersAhead predicts the users after the commands that this member knows to be committed.
+func (s *Server) usersAhead() kv.AuthOutlook {
+	return s.cfg.Store.AuthOutlook(s.cfg.Node.Glance().Previewed)
 }
 
-// usersAhead predicts the users at the index s.readThrough, which is known to be committed. If the store has applied
-// that index, usersAhead returns the applied users.
-func (s *Server) usersAhead() kv.AuthOutlook { return s.cfg.Store.AuthOutlook(s.readThrough.Load()) }
+// awaitChangesOf waits until the committed commands that affect a user are applied. The applied users would otherwise
+// accept a password or a permission whose removal another member has acknowledged. The wait needs no quorum.
+func (s *Server) awaitChangesOf(ctx context.Context, user string) error {
+	return s.await(ctx, func() bool { return !s.usersAhead().Affects(user) })
+}
 
 // readUsers returns the users after all changes that were committed before the call. It returns the node's errors.
 func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
@@ -43,33 +43,52 @@ func (s *Server) readUsers(ctx context.Context) (kv.AuthOutlook, error) {
 }
 
 // usersAt returns the users at or after an index that was committed since this member was started. It waits for the
-// applier only if the store can't predict them: during a migration, or if too many commands are waiting.
+// applier only if the store can't predict them: during a migration, if too many commands are waiting, or if a snapshot
+// is not installed yet.
 func (s *Server) usersAt(ctx context.Context, committed uint64) (kv.AuthOutlook, error) {
-	if !s.cfg.Store.AuthOutlook(committed).Certain {
+	o := s.cfg.Store.AuthOutlook(committed)
+	if !o.Certain {
 		if err := s.readIndex(ctx); err != nil {
 			return kv.AuthOutlook{}, err
 		}
+		o = s.cfg.Store.AuthOutlook(0) // the applied users
 	}
-	for old := s.readThrough.Load(); old < committed && !s.readThrough.CompareAndSwap(old, committed); {
-		old = s.readThrough.Load()
-	}
-	return s.usersAhead(), nil
+	s.hasLog.Store(true)
+	return o, nil
 }
 
-// usersFor is like usersAhead, but calls readUsers if the log has later changes, or if the request of ctx has a
-// token from a later index.
-func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
-	through := s.readThrough.Load()
+// knownUsers is like usersAhead, and also reports whether the result suffices to check the request of ctx. It doesn't
+// suffice if the rest of the log may change the users, because the leader may have committed any part of that rest.
+func (s *Server) knownUsers(ctx context.Context) (_ kv.AuthOutlook, ok bool) {
+	through := s.cfg.Node.Glance().Previewed
 	o, later := s.cfg.Store.AuthOutlook(through), s.cfg.Store.AuthOutlook(wholeLog)
-	outdated := !later.Certain || later.Auth.Revision() != o.Auth.Revision() || later.Auth.Enabled() != o.Auth.Enabled()
+	same := later.Auth.Revision() == o.Auth.Revision() && later.Auth.Enabled() == o.Auth.Enabled()
+	return o, o.Certain && later.Certain && same && tokenIndex(ctx) <= max(through, o.Applied)
+}
+
+// tokenIndex returns the log index of the login that has granted the simple token of a request, or 0.
+func tokenIndex(ctx context.Context) uint64 {
 	if md, _ := metadata.FromIncomingContext(ctx); len(tokenOf(md)) > 0 {
-		index, simple := indexOf(strings.TrimPrefix(tokenOf(md)[0], "Bearer "))
-		outdated = outdated || simple && index > max(through, o.Applied)
+		if index, simple := indexOf(tokenOf(md)[0]); simple {
+			return index
+		}
 	}
-	if outdated {
-		return s.readUsers(ctx)
+	return 0
+}
+
+// usersFor returns the users against which a renewal is checked. It asks the leader unless knownUsers suffices.
+func (s *Server) usersFor(ctx context.Context) (kv.AuthOutlook, error) {
+	if o, ok := s.knownUsers(ctx); ok {
+		return o, nil
 	}
-	return o, nil
+	ctx, cancel := s.withRenewalDelay(ctx)
+	defer cancel()
+	if !s.cfg.Store.AuthOutlook(wholeLog).Certain && s.cfg.LeaderAgrees != nil { // readUsers would wait for the applier
+		if o := s.cfg.Store.AuthOutlook(0); tokenIndex(ctx) <= o.Applied && s.cfg.LeaderAgrees(ctx) {
+			return s.cfg.Store.AuthOutlook(0), nil // the applied users, read after the comparison
+		}
+	}
+	return s.readUsers(ctx)
 }
 
 // callerIn is like caller for the users that o predicts. It doesn't wait.
@@ -84,8 +103,8 @@ func (s *Server) callerIn(ctx context.Context, o kv.AuthOutlook) (kv.Caller, err
 }
 
 // admitAhead replaces admit for renewals and logins. It doesn't check the caller, because their handlers do.
-func (s *Server) admitAhead(ctx context.Context, method string) error {
-	if err := s.awaitAuthAhead(ctx); err != nil || method == pb.Auth_Authenticate_FullMethodName {
+func (s *Server) admitAhead(ctx context.Context, rule route.Rule) error {
+	if err := s.awaitAuthAhead(ctx); err != nil || rule.Permission == route.Login {
 		return err
 	}
 	if err := s.awaitRenewals(ctx); err != nil {
@@ -114,18 +133,13 @@ func (s *Server) awaitsAuthAhead() bool {
 	return s.cfg.Auth.RootPassword != "" && !s.hasEnabledAuth() && !s.usersAhead().Auth.Enabled()
 }
 
-// maxRenewalDelay is how long a keep-alive stream waits for a member that is catching up, while another member leads.
+// maxRenewalDelay is how long a renewal waits for a member that is catching up, while another member leads.
 const maxRenewalDelay = time.Second
 
-// awaitRenewals waits until a member that was just started can serve a keep-alive stream. If another member leads,
-// the leases keep running out meanwhile. The wait then ends with an error after maxRenewalDelay, so that the client
-// tries another member.
-func (s *Server) awaitRenewals(ctx context.Context) error {
-	if s.caughtUp.Load() {
-		return nil
-	}
+// withRenewalDelay returns a context that ends when another member has led for maxRenewalDelay. The leases keep
+// running out while a renewal waits, so the client must try another member.
+func (s *Server) withRenewalDelay(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	go func() {
 		defer cancel()
 		for led := time.Duration(0); led < maxRenewalDelay && wait.Sleep(ctx, replayPoll) == nil; {
@@ -134,12 +148,22 @@ func (s *Server) awaitRenewals(ctx context.Context) error {
 			}
 		}
 	}()
+	return ctx, cancel
+}
+
+// awaitRenewals waits until a member that was just started can serve a keep-alive stream.
+func (s *Server) awaitRenewals(ctx context.Context) error {
+	if s.caughtUp.Load() {
+		return nil
+	}
+	ctx, cancel := s.withRenewalDelay(ctx)
+	defer cancel()
 	return s.catchUpAhead(ctx, route.SinceJoin)
 }
 
 // catchUpAhead is like catchUp, but also succeeds once this member has the committed log, before it has applied it.
 func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
-	if s.caughtUp.Load() || s.readThrough.Load() > 0 {
+	if s.caughtUp.Load() || s.hasLog.Load() {
 		return nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -149,7 +173,7 @@ func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 			cancel()
 		}
 	}()
-	if err := s.catchUp(ctx, required); s.readThrough.Load() == 0 {
+	if err := s.catchUp(ctx, required); !s.hasLog.Load() {
 		return err
 	}
 	return nil
@@ -159,9 +183,11 @@ func (s *Server) catchUpAhead(ctx context.Context, required route.State) error {
 // methods don't wait for the applier.
 type UsersAhead struct{ Server *Server }
 
-// KnowsUsers is like [Server.KnowsUsers], but is also true once this member's log has caught up with a leader.
+// KnowsUsers is like [Server.KnowsUsers], but is also true if this member's log has caught up with a leader, and the
+// store can predict the users from it.
 func (u UsersAhead) KnowsUsers() bool {
-	return (u.Server.readThrough.Load() > 0 || u.Server.hasLocalState()) && !u.Server.awaitsAuthAhead()
+	s := u.Server
+	return (s.hasLocalState() || s.hasLog.Load() && s.usersAhead().Certain) && !s.awaitsAuthAhead()
 }
 
 // AuthEnabled reports whether authentication is enabled in the predicted state.

@@ -35,8 +35,21 @@ type Authentication struct {
 
 // caller returns the user who sent the request of ctx. It returns the zero Caller
 // if the request names no user or if authentication is disabled, and an error for
-// an invalid token.
+// an invalid token. If a committed command changes the user, caller waits until it is applied.
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
+	o := s.usersAhead() // first, so that no change is applied unnoticed between the two steps
+	c, err := s.appliedCaller(ctx)
+	if err != nil || !o.Affects(c.Name) {
+		return c, err
+	}
+	if err := s.awaitChangesOf(ctx, c.Name); err != nil {
+		return kv.Caller{}, err
+	}
+	return s.appliedCaller(ctx)
+}
+
+// appliedCaller is like caller, but ignores the changes of users that are not applied.
+func (s *Server) appliedCaller(ctx context.Context) (kv.Caller, error) {
 	return s.identify(ctx, s.cfg.Store.Auth(), func(token string) (kv.Caller, error) { return s.callerByToken(ctx, token) })
 }
 
@@ -83,7 +96,7 @@ func (s *Server) User(ctx context.Context) (name string) {
 		name, _ = s.simpleUser(strings.TrimPrefix(token[0], "Bearer "))
 		return name
 	}
-	c, _ := s.caller(ctx)
+	c, _ := s.appliedCaller(ctx)
 	return c.Name
 }
 
@@ -182,7 +195,7 @@ func (s *Server) OnBehalf(ctx context.Context) context.Context {
 		}
 	}
 	if len(tokenOf(md)) == 0 {
-		if c, err := s.caller(ctx); err == nil && c.Name != "" {
+		if c, err := s.appliedCaller(ctx); err == nil && c.Name != "" {
 			out.Set(delegatedUserKey, s.secret, c.Name)
 		}
 	}

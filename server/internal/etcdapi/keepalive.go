@@ -117,10 +117,14 @@ func (s *leaseService) keepAliveAtOnce(stream keepAliveStream, id int64) (done b
 // has the revision from before the renewal, as in etcd: the lease still existed then.
 func (s *leaseService) keepAlive(ctx context.Context, stream keepAliveStream, batch []renewal) (undecided []renewal, _ error) {
 	header := s.header()
+	users, err := s.usersFor(ctx)
+	if err != nil {
+		return nil, s.toGRPC(err)
+	}
 	var refused error
 	ids := make([]int64, 0, len(batch))
 	for _, r := range batch {
-		if refused = s.mayRenew(ctx, r.id); refused != nil {
+		if refused = s.toGRPC(s.mayRenew(ctx, users, r.id)); refused != nil {
 			break // respond to the requests before this one, then end the stream
 		}
 		ids = append(ids, r.id)

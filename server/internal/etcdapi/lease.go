@@ -130,26 +130,14 @@ func (s *leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest
 	return resp, nil
 }
 
-// mayRenewAtOnce reports whether the caller may renew the lease, whether or not the rest of the log is committed.
+// mayRenewAtOnce reports whether this member knows, without asking another one, that the caller may renew the lease.
 func (s *Server) mayRenewAtOnce(ctx context.Context, lease int64) bool {
-	o, later := s.usersAhead(), s.cfg.Store.AuthOutlook(wholeLog)
-	return later.Certain && s.mayRenewIn(ctx, o, lease) == nil && (later.Auth == o.Auth || s.mayRenewIn(ctx, later, lease) == nil)
+	o, known := s.knownUsers(ctx)
+	return known && s.mayRenew(ctx, o, lease) == nil
 }
 
-// mayRenew returns an error unless the caller may write all keys of the lease. It doesn't wait for the applier.
-func (s *Server) mayRenew(ctx context.Context, lease int64) error {
-	if s.mayRenewAtOnce(ctx, lease) {
-		return nil
-	}
-	o, err := s.usersFor(ctx)
-	if err == nil {
-		err = s.mayRenewIn(ctx, o, lease)
-	}
-	return s.toGRPC(err)
-}
-
-// mayRenewIn is like mayRenew for the users that o predicts.
-func (s *Server) mayRenewIn(ctx context.Context, o kv.AuthOutlook, lease int64) error {
+// mayRenew returns an error unless the users that o predicts allow the caller to write all keys of the lease.
+func (s *Server) mayRenew(ctx context.Context, o kv.AuthOutlook, lease int64) error {
 	c, err := s.callerIn(ctx, o)
 	if err != nil {
 		return err

@@ -30,10 +30,11 @@ func (s *Server) AwaitUsers(ctx context.Context) error {
 	return s.toGRPC(s.catchUp(ctx, route.Local))
 }
 
-// HasUser reports whether a user exists in the state that this member has applied.
+// HasUser reports whether a user exists in the state that this member has applied, and no committed command deletes
+// the user.
 func (s *Server) HasUser(name string) bool {
 	_, exists := s.cfg.Store.Auth().User(name)
-	return exists
+	return exists && UsersAhead{s}.HasUser(name)
 }
 
 // SyncUsers waits until this member has applied all changes of users that were committed before the call. The
@@ -61,11 +62,15 @@ func (s *Server) LoggedIn(ctx context.Context) (bool, error) {
 // LoggedInHTTP is like [Server.LoggedIn] for an HTTP request, which may also have a name and a password (Basic).
 func (s *Server) LoggedInHTTP(r *http.Request) (bool, error) {
 	ctx := s.HTTPContext(r)
-	if _, _, ok := r.BasicAuth(); !ok {
+	name, _, ok := r.BasicAuth()
+	if !ok {
 		return s.LoggedIn(ctx)
 	}
 	if err := s.AwaitUsers(ctx); err != nil || !s.AuthEnabled() {
 		return false, err
+	}
+	if err := s.awaitChangesOf(ctx, name); err != nil {
+		return false, s.toGRPC(err)
 	}
 	err := s.checkBasic(r, s.cfg.Store.Auth())
 	return err == nil, err

@@ -46,7 +46,7 @@ func (s *Server) client(ctx context.Context) budget.Client {
 // Account opens an account of the memory budget for the request of ctx, which reads the keys
 // from key to end.
 func (s *Server) Account(ctx context.Context, kind budget.Kind, key, end []byte) *budget.Account {
-	c, _ := s.caller(ctx) // the name is only for the log
+	c, _ := s.appliedCaller(ctx) // the name is only for the log
 	return s.cfg.Budget.Open(budget.Request{Client: s.client(ctx), Kind: kind, User: c.Name, Prefix: string(prefixOf(key, end))})
 }
 

@@ -67,8 +67,9 @@ func (s readmittedStream) RecvMsg(m any) error {
 // has not caught up far enough to check that, or if a migration has not copied the
 // data yet.
 func (s *Server) admit(ctx context.Context, method string, req any) error {
-	if UsesUsersAhead(method) {
-		return s.admitAhead(ctx, method)
+	rule := route.OfRPC(method, req)
+	if rule.State == route.Predicted {
+		return s.admitAhead(ctx, rule)
 	}
 	if err := s.awaitAuth(ctx); err != nil {
 		return err
@@ -78,14 +79,16 @@ func (s *Server) admit(ctx context.Context, method string, req any) error {
 			return err // as in etcd, every caller gets this error
 		}
 	}
-	rule := route.OfRPC(method, req)
 	if err := s.catchUp(ctx, rule.State); err != nil {
 		return s.toGRPC(err)
 	}
 	if rule.State <= route.SinceJoin && s.cfg.Store.Migration().Incomplete() {
 		return kv.ErrMigrationIncomplete
 	}
-	if !s.cfg.Store.Auth().Enabled() || rule.Permission != route.Root && rule.Permission != route.User {
+	if rule.Permission != route.Root && rule.Permission != route.User {
+		return nil
+	}
+	if !s.usersAhead().Auth.Enabled() && !s.AuthEnabled() {
 		return nil
 	}
 	ctx, cancel := s.withRequestTimeout(ctx)
@@ -124,6 +127,10 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	if err := s.catchUp(ctx, required); err != nil {
 		return s.toGRPC(err)
 	}
+	name, _, basic := r.BasicAuth()
+	if err := s.awaitChangesOf(ctx, name); err != nil {
+		return s.toGRPC(err)
+	}
 	auth := s.cfg.Store.Auth()
 	switch {
 	case !auth.Enabled() && !member && s.cfg.Auth.RootPassword != "":
@@ -131,7 +138,7 @@ func (s *Server) AdmitHTTP(r *http.Request, required route.State) error {
 	case !auth.Enabled():
 		return nil
 	}
-	if name, _, ok := r.BasicAuth(); ok {
+	if basic {
 		if err := s.checkBasic(r, auth); err != nil {
 			return err
 		}

@@ -109,9 +109,9 @@ func TestWhoMayDoWhatWithLeases(t *testing.T) {
 			what      string
 			err, want error
 		}{
-			{"renew 7", r.api.mayRenew(in, 7), want.renew7},
-			{"renew 8", r.api.mayRenew(in, 8), want.renew8},
-			{"renew 9", r.api.mayRenew(in, 9), want.renew9},
+			{"renew 7", r.api.mayRenew(in, r.api.usersAhead(), 7), want.renew7},
+			{"renew 8", r.api.mayRenew(in, r.api.usersAhead(), 8), want.renew8},
+			{"renew 9", r.api.mayRenew(in, r.api.usersAhead(), 9), want.renew9},
 			{"see the keys of 7", r.api.mayReadLeases(in, 7), want.see7},
 			{"list", r.api.mayReadLeases(in, 7, 8, 9), want.seeAll},
 		} {

@@ -154,7 +154,7 @@ type Server struct {
 	start          startState
 	caughtUp       atomic.Bool
 	confirmed      atomic.Bool   // this member was found to have the current users; see mayUseOwnState
-	readThrough    atomic.Uint64 // the highest committed index for which the users were predicted, or 0
+	hasLog         atomic.Bool   // the log has caught up with a leader since the start, even if it is not applied
 	authEnabled    chan struct{} // closed by EnableAuth
 	passwords      *budget.Slots
 	rootHash       func() []byte       // returns the hash of Authentication.RootPassword

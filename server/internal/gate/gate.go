@@ -77,9 +77,8 @@ type Gate struct {
 	Revocations Revocations
 	Users       HTTPUsers
 	// UsersAhead includes changes of users that are committed but not applied. It replaces Users for the gRPC methods
-	// for which UsesAhead returns true.
+	// that require [route.Predicted].
 	UsersAhead Users
-	UsesAhead  func(method string) bool
 	Gateway    *gateway.Gateway
 	Clock      clock.Clock // decides when certificates expire
 
@@ -253,16 +252,16 @@ func (g *Gate) Options() []grpc.ServerOption {
 }
 
 func (g *Gate) admitCall(ctx context.Context, method string) error {
-	permission := route.OfRPC(method, nil).Permission
-	if permission == route.Public {
+	rule := route.OfRPC(method, nil)
+	if rule.Permission == route.Public {
 		return nil
 	}
 	var users Users = g.Users
-	if g.UsesAhead(method) {
+	if rule.State == route.Predicted {
 		users = g.UsersAhead
 	}
 	loggedIn := func() (bool, error) {
-		if permission == route.Login {
+		if rule.Permission == route.Login {
 			return mayLogIn(ctx, users)
 		}
 		return users.LoggedIn(ctx)

@@ -40,7 +40,7 @@ func OfRPC(method string, req any) Rule {
 	case pb.Lease_LeaseTimeToLive_FullMethodName: // the leader answers both TimeToLive and KeepAlive
 		return Rule{User, SinceJoin, Read, KeepWithData}
 	case pb.Lease_LeaseKeepAlive_FullMethodName:
-		return Rule{ByRequest, SinceJoin, Routine, KeepWithData}
+		return Rule{ByRequest, Predicted, Routine, KeepWithData}
 
 	// Locks and elections send requests to the other services, which check the state.
 	case v3lockpb.Lock_Lock_FullMethodName, v3lockpb.Lock_Unlock_FullMethodName,
@@ -52,10 +52,9 @@ func OfRPC(method string, req any) Rule {
 	case v3electionpb.Election_Observe_FullMethodName:
 		return Rule{ByRequest, AnyState, Access, SendAway}
 
-	// These two handlers wait for a read index.
 	case pb.Auth_Authenticate_FullMethodName:
-		return Rule{Login, AnyState, Access, KeepWithLog}
-	case pb.Auth_AuthStatus_FullMethodName:
+		return Rule{Login, Predicted, Access, KeepWithLog}
+	case pb.Auth_AuthStatus_FullMethodName: // the handler waits for a read index
 		return Rule{Anyone, AnyState, Routine, SendAway}
 
 	case pb.Cluster_MemberList_FullMethodName:

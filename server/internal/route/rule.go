@@ -56,6 +56,9 @@ const (
 	// SinceJoin is like SinceStart, except that a restarted member uses the state that it had when it stopped, if
 	// the leader has the same users or no leader is found.
 	SinceJoin
+	// Predicted requires a member that has the committed log, or the state of SinceJoin. The handler checks the caller
+	// against the users that the store predicts from the log, so the request doesn't wait for the applier.
+	Predicted
 	// Local requires a member that has received the cluster's state, and has applied its own log again after a
 	// restart. It needs no quorum.
 	Local
