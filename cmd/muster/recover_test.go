@@ -1,14 +1,21 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
+	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/storage/fsys"
+	"github.com/musterhq/muster/internal/testkit/crashfs"
 	"github.com/musterhq/muster/mustertest"
+	"github.com/musterhq/muster/server"
 )
 
 // force-new changes nothing without a confirmation.
@@ -51,5 +58,45 @@ func TestRecover(t *testing.T) {
 	try(exit.OK, "generation 1", "inspect", "--data-dir", dir)
 	if code, out, _ := runMuster(nil, "recover", "--help"); code != exit.OK || !strings.Contains(out, "force-new") {
 		t.Errorf("help: code %d\n%s", code, out)
+	}
+}
+
+// After force-new, the operator would give up the members that may have an intact copy.
+func TestForceNewRefusesAMemberThatCannotStart(t *testing.T) {
+	dir, command := filepath.Join(t.TempDir(), "n1"), []byte("a command that only the log has")
+	cfg := muster.Config{Name: "n1", DataDir: dir, PeerListen: "127.0.0.1:0", Single: true}
+	node, err := muster.Start(t.Context(), cfg, new(mustertest.Journal))
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = node.Ready(t.Context())
+	for _, cmd := range [][]byte{command, {1}, {2}} {
+		_, proposeErr := node.Propose(t.Context(), cmd)
+		err = errors.Join(err, proposeErr)
+	}
+	segment := filepath.Join(dir, "log", "00000001.log")
+	err = errors.Join(err, node.Close(), os.RemoveAll(filepath.Join(dir, "machine")))
+	b, readErr := os.ReadFile(segment)
+	damaged := bytes.Replace(b, command, bytes.ToUpper(command), 1)
+	if err := errors.Join(err, readErr, os.WriteFile(segment, damaged, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if code, _, errs := runMuster(nil, "recover", "force-new", "--data-dir", dir, "--yes"); code != exit.Data {
+		t.Errorf("force-new: code %d\n%s", code, errs)
+	}
+	_, out, _ := runMuster(nil, "recover", "inspect", "--data-dir", dir)
+	if !strings.Contains(out, "generation 0") || !strings.Contains(out, "muster snapshot save") || strings.Contains(out, "force-new") {
+		t.Errorf("inspect:\n%s", out)
+	}
+	t.Log(out)
+}
+
+func TestStartWithoutInodesGivesAdvice(t *testing.T) {
+	disk := crashfs.New()
+	disk.SetCapacity(crashfs.Capacity{Inodes: 3})
+	cfg := server.Config{Listen: "127.0.0.1:0", Node: muster.Config{DataDir: "/data", PeerListen: "127.0.0.1:0", Single: true}}
+	_, err := startServer(fsys.NewContext(t.Context(), disk), cfg, slog.New(slog.DiscardHandler))
+	if e, ok := errors.AsType[*exit.Error](err); !ok || e.Code != exit.Disk || !strings.Contains(e.Hint, "inodes") {
+		t.Errorf("error %#v, want one with advice about inodes", err)
 	}
 }

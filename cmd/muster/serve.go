@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/serveflags"
 	"github.com/musterhq/muster/cmd/muster/internal/systemd"
 	"github.com/musterhq/muster/internal/address"
+	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/server"
 )
 
@@ -159,6 +160,9 @@ func startServer(ctx context.Context, cfg server.Config, log *slog.Logger) (*ser
 	case errors.Is(err, address.ErrInUse):
 		return nil, exit.WithHint(err, "Another program uses this port; perhaps this node is running already. "+
 			"--listen sets the address\nfor clients, --peer-listen the address for other members.")
+	case diskio.IsFull(err):
+		return nil, exit.WithHint(err, "The disk has no free space, or no free inodes: `df` and `df -i` show which. "+
+			"Delete files outside\nthe data directory, or enlarge the disk, and start again. Acknowledged writes are kept.")
 	case err != nil:
 		return nil, err
 	}

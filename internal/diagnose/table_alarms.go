@@ -9,8 +9,9 @@ import (
 var (
 	AlarmNoSpace = reason[func(member string) Reason](event.CodeAlarmNoSpace,
 		"no member takes puts: {member} has reached its quota, or its disk is short of space (alarm NOSPACE)",
-		"delete keys and compact; or free some space on its disk, or restart the members one at a time with a larger "+
-			"--quota-backend-bytes; then run `muster alarm disarm`")
+		"compact the history, or delete keys and compact; or, if {member} reports disk_reserve, free some space on its disk; "+
+			"or, if a quota is set and reached, restart the members one at a time with a larger --quota-backend-bytes; "+
+			"then run `muster alarm disarm`")
 	AlarmNoSpaceGone = reason[func(member string) Reason](event.CodeAlarmNoSpace,
 		"no member takes puts: the alarm NOSPACE was raised for {member}, which is not in this cluster; "+
 			"it was removed, or the alarm was restored from a snapshot",

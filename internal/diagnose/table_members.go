@@ -48,7 +48,7 @@ var (
 		"{member} does not catch up: it needs another snapshot, because it fell behind by more than the {limit} of log "+
 			"that {leader} keeps for it",
 		"raise --snapshot-send-rate if it is set, give {member} a faster network or disk, or write less; or restart the members "+
-			"with a higher --snapshot-log-bytes, of which a leader keeps four times as much")
+			"with a higher --snapshot-log-bytes: a leader keeps four times that value, or twice the size of its snapshot if that is more")
 	LogNotKeptNoRoom = reason[func(member, leader, free string) Reason](event.CodeLogNotKept,
 		"{member} does not catch up: it needs another snapshot, because {leader} has only {free} free and can't keep its log for it",
 		"free some space on the disk of {leader}, or write less")
