@@ -59,7 +59,7 @@ RACE_TEST := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO) test -race -vet=off -t
 race: ## run the tests under the race detector, where it can find something
 	$(RACE_TEST) -skip '$(RACE_SKIP)' $$($(GO) list ./... | grep -vE '$(NO_RACES)')
 	$(RACE_TEST) ./test/scenario -run '$(RACE_SCENARIOS)'
-	$(RACE_TEST) ./test/process -run '$(RACE_PROCESSES)'
+	TEST_SLOW=1 $(RACE_TEST) ./test/process -run '$(RACE_PROCESSES)'
 	$(RACE_TEST) ./internal/core/formation -run 'TestExplore$$'
 
 # Kubernetes' libraries are built with -trimpath wherever they are needed, so that
@@ -141,29 +141,28 @@ explore: ## visit all states that a few forming nodes can reach (deep: more node
 	TEST_DEEP=1 nice $(GO) test -vet=off -v -count 1 -timeout 60m ./internal/core/formation \
 		$(call depth,-run 'TestExplore$$',-run 'TestExplore|TestReductions' -explore)
 
-# The tests that call depth.Slow. The first list runs at full depth. The second has the exact names of
-# tests that repeat a quicker test, with real processes or with older releases; it runs at the usual depth.
-SLOW := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3|RunbookOnAFullVolume|OneFullDiskFailsNoPut
-SLOW_REPEATS := RollingUpgrade AllAddressesChange AllDisksWipedButAPin CertificateExpiresDuringJoin \
-	DamagedLeaderAndReplacedMember DifferingMemberIsReportedByDefault DiscoveryReturnsSelfOrPart \
-	EmptyLogJoiner FirstAppendLostConnectionNotUp ForceNewClusterThenOldNodesReturn JoinerBootstrapsItself \
-	LateNodeMeetsFormedCluster LogCompactedNeedsSnapshot MinorityPartitionDuringFormation \
-	NamesakeDoesNotRemoveMember OpenRosterSplit2of4 PowerLossDuringConfChange RemovedNodeComesBack \
-	RestoreOfDifferentData RestoredBackupOrClonedDisk RevokedTokenFoundsNoSecondCluster \
-	SnapshotStreamCutOrReportLost ThreeNodeFormationTimesOut TwoClustersMeet TwoWipedWhileTheThirdIsDown \
-	WipedBesideOneThatIsBehind WipedSingleFounder WrongClusterContact
+# The tests that do more with TEST_SLOW=1, and their packages (see internal/testkit/depth).
+SLOW_CALL := depth[.](Slow|Quick|Seeds)[(]
+SLOW_FILES = $$(grep -rlE --include='*_test.go' --exclude-dir={bin,dist,node_modules} '$(SLOW_CALL)' .)
+SLOW_TESTS = $$(awk -F '[ (]' '/^func / {name = $$2} /$(SLOW_CALL)/ {print name}' $(SLOW_FILES) | sort -u | paste -sd '|' -)
+SLOW_PACKAGES = $$(for file in $(SLOW_FILES); do dirname "$$file"; done | sort -u)
+# These slow tests of real processes run at full depth.
+SLOW_DEEP := MixedVersions|MoreNodesThanExpected|ForceNewOnTwoMembers|DiskFullDuringSnapshotInstall|ReleasedExamples|E1|E2|E3|RunbookOnAFullVolume|OneFullDiskFailsNoPut
+PROCESS_PACKAGES := ./test/process ./test/forks ./test/released
 
 .PHONY: slow
-slow: ## the tests with real processes that are too slow for `go test ./...`
-	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m ./test/process ./test/forks ./test/released -run '^Test($(SLOW))'
-	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m ./test/process -run "^Test($$(echo $(SLOW_REPEATS) | tr ' ' '|'))$$"
+slow: ## the tests and cases that are too slow for `go test ./...`
+	TEST_DEEP=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run '^Test($(SLOW_DEEP))'
+	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m $(PROCESS_PACKAGES) -run "^($(SLOW_TESTS))$$" -skip '^Test($(SLOW_DEEP))'
+	TEST_SLOW=1 $(GO) test -vet=off -timeout 30m -run "^($(SLOW_TESTS))$$" \
+		$$(echo "$(SLOW_PACKAGES)" | grep -vxF $(addprefix -e ,$(PROCESS_PACKAGES)))
 
 .PHONY: virtual-drill
 virtual-drill: ## 200 runs of whole servers through overlapping faults, in virtual time (DRILL='-for 48h' runs more)
 	cd cmd/muster/drill && TEST_DEEP=1 $(GO) test -vet=off -count 1 -timeout 0 $(DRILL)
 
 .PHONY: advice
-advice: ## follow each piece of advice of `muster why` (the quick tests follow a quarter)
+advice: ## follow each piece of advice of `muster why` (the quick tests follow a few)
 	TEST_DEEP=1 $(GO) test -vet=off -timeout 60m ./cmd/muster -run TestAdviceEndsTheWait
 
 .PHONY: module
@@ -273,7 +272,7 @@ console-test: ## check the console's types, and test it in Chromium
 .PHONY: backup-test
 backup-test: ## test backups with a real S3 server (needs weed, the program of SeaweedFS)
 	weed=$${MUSTER_TEST_WEED:-$$(command -v weed)} || { echo 'weed is missing: .ci/install installs it' >&2; exit 1; }; \
-	MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./internal/etcd/target ./test/process -run 'TestContract|Backup'
+	TEST_SLOW=1 MUSTER_TEST_WEED=$$weed $(GO) test -vet=off -count 1 -p 2 -timeout 30m ./internal/etcd/target ./test/process -run 'TestContract|Backup'
 
 .PHONY: check-deploy
 check-deploy: console-test monitoring-test chart-test release-test backup-test ## the five targets above

@@ -1,48 +1,50 @@
 package repo_test
 
 import (
+	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// TestSlowTestsAreListed: a test that calls depth.Slow runs in CI only if the Makefile lists it.
-func TestSlowTestsAreListed(t *testing.T) {
+// TestMakeSlowFindsAllSlowTests: `make slow` runs the tests whose own functions ask whether the run is quick. If a
+// helper asked, CI would never run the work that it skips.
+func TestMakeSlowFindsAllSlowTests(t *testing.T) {
 	t.Chdir(root)
-	makefile, err := os.ReadFile("Makefile")
-	if err != nil {
-		t.Fatal(err)
-	}
-	list := func(name string) []string {
-		_, rest, _ := strings.Cut(strings.ReplaceAll(string(makefile), "\\\n", " "), "\n"+name+" := ")
-		line, _, _ := strings.Cut(rest, "\n")
-		return strings.Fields(line)
-	}
-	slow, repeats := regexp.MustCompile("^Test("+strings.Join(list("SLOW"), "")+")"), list("SLOW_REPEATS")
-	files, err := filepath.Glob("test/*/*_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, file := range files {
-		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
+	err := filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case slices.Contains([]string{".git", "bin", "node_modules", "testdata"}, d.Name()) && d.IsDir():
+			return fs.SkipDir
+		case !strings.HasSuffix(name, ".go"):
+			return nil
+		}
+		src, err := os.ReadFile(name)
+		if err != nil || !bytes.Contains(src, []byte("testkit/depth")) {
+			return err
+		}
+		files := token.NewFileSet()
+		f, err := parser.ParseFile(files, name, src, parser.SkipObjectResolution)
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
 		for _, decl := range f.Decls {
 			fn, ok := decl.(*ast.FuncDecl)
-			if !ok || !calls(fn, "depth.Slow") {
-				continue
-			}
-			name, isTest := strings.CutPrefix(fn.Name.Name, "Test")
-			if isTest && !slow.MatchString(fn.Name.Name) && !slices.Contains(repeats, name) {
-				t.Errorf("%s: %s calls depth.Slow: add it to SLOW in the Makefile", file, fn.Name)
+			isTest := ok && strings.HasPrefix(fn.Name.Name, "Test") && fn.Name.Name != "TestMain"
+			if !isTest && calls(decl, "depth.Slow", "depth.Quick", "depth.Seeds") {
+				t.Errorf("%s: only a test's own function may call depth.Slow, Quick or Seeds", files.Position(decl.Pos()))
 			}
 		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,6 +1,10 @@
 // Package depth tells tests how much work to do. By default they are quick: they try few
 // seeds, rounds and states. With TEST_DEEP=1 in the environment, which `make check-deep`
 // sets, they run at full depth.
+//
+// TEST_SLOW=1 selects a level in between, which CI runs. It adds the tests and cases that repeat
+// a quick one: with real processes, with an earlier release, or with other seeds. `make slow` runs
+// each test whose own function calls [Slow], [Quick] or [Seeds], so a helper must not call them.
 package depth
 
 import (
@@ -36,10 +40,20 @@ func Share(n int) int {
 	return n
 }
 
-// Slow skips a test unless tests run at full depth, or TEST_SLOW is set in the environment. The Makefile lists
-// such tests for `make slow`, so that CI still runs them.
+// Quick reports whether neither TEST_DEEP nor TEST_SLOW is set.
+func Quick() bool { return !Full() && os.Getenv("TEST_SLOW") == "" }
+
+// Slow skips a test or a subtest if [Quick] is true.
 func Slow(t interface{ Skip(...any) }) {
-	if !Full() && os.Getenv("TEST_SLOW") == "" {
+	if Quick() {
 		t.Skip("slow: `make slow` or TEST_SLOW=1 runs it")
 	}
+}
+
+// Seeds is like [Share], but returns only a quarter of the share, rounded up, if [Quick] is true.
+func Seeds(n int) int {
+	if Quick() {
+		return (Share(n) + 3) / 4
+	}
+	return Share(n)
 }
