@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { backupLine } from "../../server/internal/console/page/backups.js";
 import { checkLook, open, screenshot, see } from "./browser.js";
-import { single, tempDir } from "./members.js";
+import { newMembers, tempDir } from "./members.js";
 
 test("the line about backups", () => {
   const line = (status) => backupLine({ on: true, problems: [], ...status }, Date.parse("2026-12-01T12:00:00Z"));
@@ -19,7 +19,9 @@ test("the line about backups", () => {
 });
 
 test("shows backups that are off, that work and that fail", async (t) => {
-  const member = await single(t);
+  const [member] = await newMembers(t, 1);
+  await member.start();
+  await member.ready();
   const page = await open(t, member);
   await see(page, "#summary", /Backups\s*off/);
 

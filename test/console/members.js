@@ -38,7 +38,10 @@ export async function eventually(check) {
   }
 }
 
-/** Returns a free address. On Linux it has a loopback IP of its own, so that no other test takes the port. */
+/**
+ * Returns a free address, for a member whose address is needed before its start or across a restart. On Linux it has a
+ * loopback IP of its own, so that no other test takes the port.
+ */
 export async function freeAddress() {
   const host = process.platform === "linux" ? `127.0.${randomInt(2, 255)}.${randomInt(2, 255)}` : "127.0.0.1";
   const server = createServer().listen(0, host);
@@ -50,12 +53,18 @@ export async function freeAddress() {
 
 export const base64 = (data) => Buffer.from(data).toString("base64");
 
+/** An address for which the kernel chooses the port. The member then logs its address. */
+const anyPort = "127.0.0.1:0";
+
 class Member {
   constructor(name, client, flags) {
     this.name = name;
     this.client = client;
-    this.url = `http://${client}`;
     this.flags = [`--name=${name}`, `--data-dir=${mkdtempSync(join(tempDir, name))}`, `--listen=${client}`, ...flags];
+  }
+
+  get url() {
+    return `http://${this.client}`;
   }
 
   async start(...flags) {
@@ -64,6 +73,8 @@ class Member {
     this.exited = once(this.process, "exit");
     this.log = "";
     this.process.stderr.on("data", (data) => (this.log += data));
+    if (this.client === anyPort)
+      this.client = await eventually(() => this.log.match(/client_addr=(\S+)\s/)?.[1] ?? assert.fail(this.log));
     await eventually(() => this.status().catch(() => assert.fail(this.log)));
   }
 
@@ -125,9 +136,15 @@ export async function newMembers(t, count) {
   return members;
 }
 
-/** Returns a cluster of one member that is ready. */
+/** Returns a cluster of one member that is ready. The kernel chooses its ports, so it must not be restarted. */
 export async function single(t, ...flags) {
-  const [member] = await newMembers(t, 1);
+  const member = new Member("n1", anyPort, [
+    `--peer-listen=${anyPort}`,
+    "--zone=zone-a",
+    "--bcrypt-cost=4",
+    "--single",
+  ]);
+  t.after(() => member.kill());
   await member.start(...flags);
   await member.ready();
   return member;
