@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -37,11 +38,21 @@ type imported struct {
 	at   token.Position
 }
 
-// parseTree parses every package of this module, sorted by path.
+// parseTree returns every package of this module, sorted by path. All tests share the result, and must not change it.
 func parseTree(t *testing.T) []*pkg {
 	t.Helper()
-	var tree []*pkg
-	err := filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
+	tree, err := parseTreeOnce()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(tree) < 5 {
+		t.Fatalf("found only %d packages", len(tree))
+	}
+	return tree
+}
+
+var parseTreeOnce = sync.OnceValues(func() (tree []*pkg, err error) {
+	err = filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
 			return err
 		}
@@ -54,14 +65,8 @@ func parseTree(t *testing.T) []*pkg {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(tree) < 5 {
-		t.Fatalf("found only %d packages", len(tree))
-	}
-	return tree
-}
+	return tree, err
+})
 
 func isModule(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "go.mod"))
