@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/musterhq/muster/internal/etcd/backup"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv/internal/engine"
 	"github.com/musterhq/muster/kv/internal/query"
 	"github.com/musterhq/muster/statemachine"
@@ -253,6 +254,9 @@ func (d *driver) same(other *driver) {
 func TestCrashBetweenPartialBatches(t *testing.T) {
 	for _, tt := range large {
 		t.Run(tt.name, func(t *testing.T) {
+			if tt.name != "txn" {
+				depth.Slow(t)
+			}
 			other := newDriverWithKeys(t, vfs.NewMem())
 			defer other.Close()
 			before := describe(t, other.Store)

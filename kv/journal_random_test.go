@@ -278,6 +278,9 @@ func (c *journalCluster) checkRestore(rnd *rand.Rand) {
 func TestBackupsRestoreEachPosition(t *testing.T) {
 	for seed := range depth.Pick[uint64](3, 60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if seed > 0 {
+				depth.Slow(t)
+			}
 			t.Parallel()
 			c := newJournalCluster(t, seed)
 			for range c.IntN(3) * 20 {

@@ -35,6 +35,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/etcd/snapshot"
 	"github.com/musterhq/muster/internal/testkit/bubble"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/pki"
 	"github.com/musterhq/muster/server/internal/route"
@@ -164,6 +165,9 @@ var memberStates = map[string]func(c *virtualCluster) *Server{
 func TestEveryRequestInEveryState(t *testing.T) {
 	for state, reach := range memberStates {
 		t.Run(state, func(t *testing.T) {
+			if state != "ready" && state != "catching up" {
+				depth.Slow(t)
+			}
 			t.Parallel()
 			bubble.Run(t, func(t *testing.T) {
 				c := newVirtualCluster(t)

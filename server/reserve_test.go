@@ -149,7 +149,7 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 		{name: "inodes", members: 1, writers: 1, value: 50_000, inodes: 100},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if tc.members > 1 || tc.quota > 0 || tc.inodes > 0 {
+			if tc.writers > 1 || tc.quota > 0 || tc.inodes > 0 {
 				depth.Slow(t)
 			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
@@ -208,6 +208,9 @@ func takeFreeSpace(t *testing.T, h *servertest.Host, inodes bool) (free func()) 
 func TestRunbookWorksAfterAnotherProgramTookTheFreeSpace(t *testing.T) {
 	for _, tc := range []struct{ inodes, restart bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", tc), func(t *testing.T) {
+			if tc.inodes || !tc.restart {
+				depth.Slow(t)
+			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				hosts := c.Found(1, func(h *servertest.Host) { h.SetCapacity(80<<20, 400) })
 				client := etcdClientOf(t, c, hosts...)

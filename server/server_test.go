@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -39,6 +40,7 @@ const patience = 30 * time.Second
 func TestMain(m *testing.M) {
 	peerTimeout = patience
 	ramdisk.Use()
+	debug.SetGCPercent(400) // the heap is small, so the default collects all the time
 	goleak.VerifyTestMain(m)
 }
 

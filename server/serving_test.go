@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/event"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/servertest"
 )
@@ -92,6 +93,9 @@ func TestPutIsSentAwayAsSoonAsTheDiskIsAboutToFill(t *testing.T) {
 func TestFullDiskOfOneMemberFailsNoRequest(t *testing.T) {
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
+			if role == "leader" {
+				depth.Slow(t)
+			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				hosts := c.Found(3, func(h *servertest.Host) { h.SetCapacity(100<<20, 0) })
 				client, full := etcdClientOf(t, c, hosts...), c.Leader()
@@ -130,6 +134,9 @@ func TestMemberThatFallsBehindSendsItsClientsAway(t *testing.T) {
 	} {
 		for _, role := range []string{"follower", "leader"} {
 			t.Run(name+" of the "+role, func(t *testing.T) {
+				if name == "disk" || role == "leader" {
+					depth.Slow(t)
+				}
 				servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 					hosts := c.Found(3, nil)
 					client, stalled, working := etcdClientOf(t, c, hosts...), c.Leader(), c.Followers()[0]

@@ -37,7 +37,7 @@ func adviceCases() []adviceCase {
 // be gone, and all nodes must serve the data that the cluster had.
 func TestAdviceEndsTheWait(t *testing.T) {
 	for i, c := range adviceCases() {
-		if depth.Reduced() && i%4 != 0 {
+		if depth.Reduced() && i%16 != 0 {
 			continue // `make advice` runs all cases
 		}
 		for _, words := range slices.Sorted(maps.Keys(c.steps)) {

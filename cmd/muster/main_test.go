@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -31,6 +32,7 @@ import (
 
 func TestMain(m *testing.M) {
 	ramdisk.Use()
+	debug.SetGCPercent(400) // the heap is small, so the default collects all the time
 	goleak.VerifyTestMain(m)
 }
 

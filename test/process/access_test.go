@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // A new node has an empty store until it has caught up. Nobody may take that for a cluster without users.
 func TestNobodyIsRootAtAJoiningNode(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	dir := newTokenDirectory(t, testproc.Muster(t))
 	token, audit := filepath.Join(dir, "token"), filepath.Join(dir, "audit.log")

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
@@ -32,6 +33,7 @@ func succeeds(t *testing.T, m *member, args ...string) {
 
 // kubeadm reset may empty the directory of a removed member before its supervisor has stopped starting it.
 func TestRemovedMemberStaysOutWithEtcdsFlags(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := named(t, 3)
 	for _, m := range ms {

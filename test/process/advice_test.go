@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // whyText returns the output of `muster why` without line breaks.
@@ -16,6 +18,7 @@ func (m *member) whyText() string {
 // After two of three members are wiped, the commands that the survivor prints bring the cluster
 // back with its data.
 func TestAdviceAfterTwoMembersAreWiped(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	survivor, wiped := ms[0], ms[1:]
@@ -59,6 +62,7 @@ func TestAdviceAfterTwoMembersAreWiped(t *testing.T) {
 // If only the link between two followers is cut, each member advises repairing it, and none
 // advises a removal.
 func TestAdviceAboutALinkBetweenFollowers(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	l := newLAN(t)
 	seeds := fmt.Sprintf("%s:2380,%s:2380,%s:2380", l.addr(1), l.addr(2), l.addr(3))

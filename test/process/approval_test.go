@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -47,6 +48,7 @@ func awaitAdvice(t *testing.T, text string, ms ...*member) {
 // With authentication enabled, a node joins only with root's approval, or in place of a
 // member that has lost its disk.
 func TestJoinNeedsApproval(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := startSingle(t, "n1", "--bcrypt-cost", "4")
 	ready(t, n1)
@@ -90,6 +92,7 @@ func TestJoinNeedsApproval(t *testing.T) {
 // The policy setting that ends this is a required feature, so no release before 0.3.0 can then
 // open a member's directory or join.
 func TestUpgradeKeepsJoiningOpen(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single", "--bcrypt-cost", "4")
 	n1.binary = testproc.V02.Muster(t)

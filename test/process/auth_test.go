@@ -31,6 +31,7 @@ func dialAs(t *testing.T, user string, ms ...*member) *clientv3.Client {
 // An authenticated client keeps working when its token expires or restarted members forget
 // the token. A restarted member catches up on changes to users and roles.
 func TestUsersOverRestarts(t *testing.T) {
+	depth.Slow(t)
 	const ttl = time.Second
 	ms := founders(t, 3)
 	for _, m := range ms {

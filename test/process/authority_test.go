@@ -70,6 +70,7 @@ func (p *tap) Write(b []byte) (int, error) {
 // certificates expire several times, and the authority is replaced with the leader killed midway.
 // At full depth, certificates last a minute and the load ten minutes.
 func TestOneTokenUnderLoad(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ttl, duration := depth.Pick(10*time.Second, time.Minute), depth.Pick(12*time.Second, 10*time.Minute)
 	dir, traffic := t.TempDir(), &tap{text: []byte("confidential")}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -106,6 +107,7 @@ func (c caller) watch(t *testing.T, endpoint string) <-chan struct{} {
 }
 
 func TestStolenCertificateEndsDuringARotation(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	root, ms := callerWithNewToken(t), founders(t, 3)
 	for _, m := range ms {
@@ -146,6 +148,7 @@ func TestStolenCertificateEndsDuringARotation(t *testing.T) {
 }
 
 func TestEndOfTheMoveEndsWhatAnonymousCallersGot(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	root, m := callerWithNewToken(t), newMember(t, "n1", "--single")
 	m.start()
@@ -177,6 +180,7 @@ func TestEndOfTheMoveEndsWhatAnonymousCallersGot(t *testing.T) {
 }
 
 func TestCertificatesDuringAnUpgradeFromARelease(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	root, ms := callerWithNewToken(t), founders(t, 3)
 	for _, m := range ms {

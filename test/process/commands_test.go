@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -51,6 +52,7 @@ func awaitExit(t *testing.T, p *testproc.Process) int {
 
 // The commands work while their first endpoint is stopped or dead, and those that were running continue.
 func TestCommandsSurviveTheirMember(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
 		t.Run(signal.String(), func(t *testing.T) {

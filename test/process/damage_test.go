@@ -130,6 +130,7 @@ func TestDamagedLeaderAndReplacedMember(t *testing.T) {
 
 // A leader of release 0.2.0 sends its damaged table, and its members send no snapshot on request.
 func TestDamageBesideReleasedMembers(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {
@@ -158,6 +159,7 @@ func TestDamageBesideReleasedMembers(t *testing.T) {
 
 // The founder's flags and its snapshot name no other member.
 func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	m := newMember(t, "n1", "--single")
 	m.start()
@@ -195,6 +197,7 @@ func TestDamagedFounderRejoinsItsCluster(t *testing.T) {
 
 // After a crash, a log without its end looks like an interrupted write. Only the leader knows better.
 func TestTruncatedLogAfterKill(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	putRandomValues(t, ms[0])

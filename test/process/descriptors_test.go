@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // limitDescriptors makes m start with a limit that it can't raise.
@@ -31,6 +33,7 @@ func holdConnections(t *testing.T, network, addr, greeting string, n int) {
 }
 
 func TestIdleConnectionsDontStopAMember(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	m := newMember(t, "n1", "--single", "--snapshot-log-bytes=100000")
 	m.limitDescriptors(256)
@@ -58,8 +61,7 @@ func TestIdleConnectionsDontStopAMember(t *testing.T) {
 
 func TestMemberWaitsForADescriptor(t *testing.T) {
 	t.Parallel()
-	m := newMember(t, "n1", "--single", "--snapshot-log-bytes=100000")
-	m.start()
+	m := startSingle(t, "n1", "--snapshot-log-bytes=100000")
 	ready(t, m)
 	c := dial(t, m)
 	put(t, c, "k", "before")

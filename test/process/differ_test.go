@@ -64,6 +64,7 @@ func TestDifferingMemberIsReportedByDefault(t *testing.T) {
 
 // A store that a release has written compares equal to one that today's build has written.
 func TestStoreOfReleaseDoesNotDiffer(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, len(testproc.Releases)+1)
 	for i, release := range testproc.Releases {

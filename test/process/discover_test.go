@@ -6,12 +6,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // Nodes with file discovery found a cluster once the file lists enough of them, and admit
 // later nodes. The file is incomplete, and includes the node's own address and a dead
 // address.
 func TestDiscoveryByFile(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "peers")
 	var ms []*member

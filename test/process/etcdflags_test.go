@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // asEtcd starts m with etcd's flags. The arguments become --initial-cluster-state and
@@ -82,6 +84,7 @@ func TestListedMembersJoin(t *testing.T) {
 // An added node that reaches no member never founds a cluster, and joins when the members
 // are back.
 func TestFourthFoundsNothingAlone(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	for _, state := range []string{"existing", "new"} {
 		t.Run(state, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -68,6 +69,7 @@ func serveBeforeTimeout(t *testing.T, ms []*member) {
 }
 
 func TestCrashedLeaderIsReplacedEarly(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	t.Run("five voters with TLS", func(t *testing.T) {
 		t.Parallel()
@@ -115,6 +117,7 @@ func TestCrashedLeaderIsReplacedEarly(t *testing.T) {
 }
 
 func TestFalseEvidenceDeposesNoLeader(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	const outage = longElection / 4 // longer than the wait for an early election
 	ms := founders(t, 3)

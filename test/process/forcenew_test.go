@@ -134,6 +134,7 @@ func TestForceNewClusterThenOldNodesReturn(t *testing.T) {
 // cluster, elect a leader. They stop when they meet the re-formed cluster, which never
 // receives their writes.
 func TestOldMajorityMeetsTheReformed(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	best, old := ms[0], ms[1:]

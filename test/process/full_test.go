@@ -189,6 +189,7 @@ func freeMiB(t *testing.T, dir string) int {
 // TestLeaderOnAFullDisk: another member leads, and the cluster takes writes. With
 // room the member catches up by itself.
 func TestLeaderOnAFullDisk(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	n1 := newMember(t, "n1", "--single")
 	disk := smallDisk(t, n1, 24)
@@ -240,8 +241,7 @@ func TestLeaderOnAFullDisk(t *testing.T) {
 // TestSaveAndRestoreOnAFullDisk: both fail, say why, and leave nothing behind.
 func TestSaveAndRestoreOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	n1 := newMember(t, "n1", "--single")
-	n1.start()
+	n1 := startSingle(t, "n1")
 	ready(t, n1)
 	c := dial(t, n1)
 	for i := range 12 {

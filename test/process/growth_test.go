@@ -159,6 +159,7 @@ func (l *load) check(c *clientv3.Client) {
 // One member grows to five under load, its leader is killed three times, then
 // all are; every acknowledged write is there, none twice.
 func TestGrowAndKillUnderLoad(t *testing.T) {
+	depth.Slow(t)
 	n1 := newMember(t, "n1", "--single")
 	ms := []*member{n1}
 	n1.start()

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/history"
 )
 
@@ -181,6 +182,7 @@ func (a *askers) check(c *clientv3.Client) {
 // TestRequestsAreLinearizable: transactions, leases' keys and reads of the past,
 // with their revisions, while leaders are killed, stopped for a while and asked to end.
 func TestRequestsAreLinearizable(t *testing.T) {
+	depth.Slow(t)
 	ms := formed(t)
 	a := newAskers(t, 5, ms)
 	for _, fault := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTERM} {

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/kv"
 )
 
@@ -30,6 +31,7 @@ func hashOf(t *testing.T, m *member, rev int64) *clientv3.HashKVResponse {
 // A snapshot is saved during writes. A cluster restored from the snapshot has exactly the
 // old cluster's data at one revision, and can add members.
 func TestSnapshotUnderLoadThenRestore(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	c := dial(t, ms...)
@@ -136,6 +138,7 @@ func TestQuota(t *testing.T) {
 // A member whose store was changed by hand is found, named, and stops the writes
 // of all until it was replaced.
 func TestCorruptMemberIsFound(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {

@@ -7,12 +7,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
 // Runbooks for etcd move a member by copying the subdirectory member, which doesn't have muster's data.
 // Such a copy is refused, also if release 0.3.0 has created it, and that release still opens the original.
 func TestCopyOfMemberSubdirectory(t *testing.T) {
+	depth.Slow(t)
 	today, released := testproc.Muster(t), testproc.V03.Muster(t)
 	t.Parallel()
 	serve := func(m *member, binary string) {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -45,6 +46,7 @@ func (m *member) expectReleasesRefused() {
 
 // A release that knows no migrations would acknowledge writes that the other members refuse.
 func TestReleasedMemberCannotTakePartInMigration(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	source, ms := migrationSource(t), founders(t, 3)
 	ms[2].binary = testproc.V02.Muster(t)
@@ -62,6 +64,7 @@ func TestReleasedMemberCannotTakePartInMigration(t *testing.T) {
 }
 
 func TestMigrationContinuesThroughRollingUpgrade(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	source, ms := migrationSource(t), founders(t, 3)
 	for _, m := range ms[1:] { // the first member is upgraded already, and must pass the release's check
@@ -94,6 +97,7 @@ func TestMigrationContinuesThroughRollingUpgrade(t *testing.T) {
 
 // During a migration of 1e92715, a member could run cfc75f0 and take a write that the others refused.
 func TestMigrationDoesNotFinishWhileAMemberDiffers(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	source, ms := migrationSource(t), founders(t, 3)
 	restart := func(m *member, binary string) {

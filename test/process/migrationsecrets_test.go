@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -30,9 +31,8 @@ type protectedSource struct {
 func newProtectedSource(t *testing.T) *protectedSource {
 	ca := testcert.New(t, "etcd")
 	server, client := ca.Issue("source", -time.Hour, time.Hour), ca.Issue("client", -time.Hour, time.Hour)
-	m := newMember(t, "source", "--single", "--bcrypt-cost", "4",
+	m := startSingle(t, "source", "--bcrypt-cost", "4",
 		"--tls-cert", server.Cert, "--tls-key", server.Key, "--tls-ca", ca.File, "--tls-client-auth")
-	m.start()
 	own := ca.Credentials(client)
 	c := dialTLS(t, &tls.Config{Certificates: []tls.Certificate{own.Certificate}, RootCAs: own.Roots}, m)
 	ask(t, "add root", func(ctx context.Context) (any, error) { return c.UserAdd(ctx, "root", sourcePassword) })
@@ -194,6 +194,7 @@ func TestCredentialsAfterTheSwitch(t *testing.T) {
 }
 
 func TestUpgradeEncryptsCredentials(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	source, ms := newProtectedSource(t), founders(t, 2)
 	old := ms[1]

@@ -10,11 +10,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/musterhq/muster/admin"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
 
 // The members move from http to https one at a time, each in another of the ways that etcd's guides describe.
 func TestPeerURLsMoveFromHTTPToHTTPS(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ca, ms := testcert.New(t, "ca"), named(t, 3)
 	for _, m := range ms {

@@ -19,6 +19,7 @@ import (
 // TestBackupRestoresEveryMoment records the state after each write, while members are killed, history is
 // compacted, and the S3 server is stopped. Random moments must restore to exactly the recorded state.
 func TestBackupRestoresEveryMoment(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	s3, ms := s3test.Start(t), founders(t, 3)
 	const to = "s3://" + s3test.Bucket + "/prod"

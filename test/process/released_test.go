@@ -21,6 +21,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -77,6 +78,7 @@ func TestReleasedSnapshotFile(t *testing.T) {
 // A program that embeds the library opens the data directory that the same
 // program has written with a released library. (See testdata/released/library.)
 func TestReleasedLibraryDirectory(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "library")
 	if err := testproc.Build(t.Context(), ".", program, "./"+releasedData+"/library"); err != nil {

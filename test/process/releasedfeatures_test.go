@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/musterhq/muster/internal/etcd/service/backups"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -176,6 +177,7 @@ func makeBackupTarget(t *testing.T, program, out string) {
 // A program that uses package typed opens the data directory, and restores the backup, that the same
 // program has written with a released library. (See testdata/released/typed.)
 func TestReleasedTypedFiles(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "typed")
 	if err := testproc.Build(t.Context(), ".", program, "./"+releasedData+"/typed"); err != nil {
@@ -213,6 +215,7 @@ func makeTypedFiles(t *testing.T, out string) {
 // Throughout, the token and the client certificates of both releases work at every member. The backups
 // continue, and both releases restore them.
 func TestRollingUpgradeWithToken(t *testing.T) {
+	depth.Slow(t)
 	today, released := testproc.Muster(t), testproc.LastRelease.Muster(t)
 	t.Parallel()
 	ms, dir, target := founders(t, 3), newTokenDirectory(t, released), t.TempDir()

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -23,6 +24,7 @@ import (
 // serve each HTTP path and each metric that a release had, and commands print
 // the same JSON fields.
 func TestReleasedPathsAndMetrics(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 2)
 	for _, m := range ms {

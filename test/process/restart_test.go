@@ -14,6 +14,7 @@ import (
 // stopped and started in turn, the leader too: what clients saw is linearizable,
 // and each acknowledged write is there, once.
 func TestGrowUnderLoad(t *testing.T) {
+	depth.Slow(t)
 	// Elections are counted: a leader that a busy machine holds up is not to be
 	// followed by another for that.
 	patient := []string{"--election-timeout", (3 * electionTimeout).String()}
@@ -101,6 +102,7 @@ func term(t *testing.T, ms []*member) uint64 {
 // All three members are stopped or killed, and restarted in every order. The cluster keeps
 // its ID and its data.
 func TestStopAllStartAll(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	for _, m := range ms {

@@ -92,6 +92,7 @@ func logsError(t *testing.T, m *member, text string) {
 }
 
 func TestRestoreOnEveryMachine(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	files, ms := snapshotsOf(t, "monday", "tuesday"), founders(t, 3)
 	for _, m := range ms {
@@ -129,6 +130,7 @@ func TestRestoreOnEveryMachine(t *testing.T) {
 }
 
 func TestRestoreWhileOldMembersRun(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	file, ms := snapshotsOf(t, "monday")[0], formed(t)
 	for i, m := range ms {
@@ -165,6 +167,7 @@ func TestRestoreOfDifferentData(t *testing.T) {
 
 // Empty nodes found no cluster of their own, even if they start first or run a release.
 func TestRestoreOnOneSeed(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 3)
 	id := ms[0].restore(snapshotsOf(t, "monday")[0])
@@ -214,6 +217,7 @@ func TestRestoreWithFlagsOfEtcdutl(t *testing.T) {
 }
 
 func TestRestoreAndReleases(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	files, ms := snapshotsOf(t, "monday", "tuesday"), founders(t, 2)
 	today := ms[0].binary

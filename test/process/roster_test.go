@@ -87,6 +87,7 @@ func TestHealthyReplacementVotes(t *testing.T) {
 // A voter behind an inbound firewall still sends requests for votes. The leader must not
 // count on it, and replaces it after dead-after.
 func TestVoterBehindFirewallIsReplaced(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	var ms []*member
 	cables := map[*member]*cable{}

@@ -187,6 +187,7 @@ const exitRemoved = 3
 
 // A member that was down while it was removed learns of it when it comes back.
 func TestRemovedWhileDown(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	l := leader(t, ms)

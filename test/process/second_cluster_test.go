@@ -84,6 +84,7 @@ func TestWipedSingleFounder(t *testing.T) {
 
 // Members of 0.3.0 don't say which name they expect at an address, so the node has to ask them.
 func TestAddressOfMemberOfEarlierRelease(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms, token := founders(t, 3), filepath.Join(t.TempDir(), "token")
 	if err := os.WriteFile(token, []byte("the join token of this cluster"), 0o600); err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -137,6 +138,7 @@ func TestPasswordsAndTokensStayOutOfFilesAndLogs(t *testing.T) {
 
 // A member of an earlier release knows a token only by its text in the Raft log.
 func TestTokensAreHashedOnceAllMembersAreUpgraded(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := founders(t, 2)
 	old := ms[1]

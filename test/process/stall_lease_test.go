@@ -6,11 +6,14 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // A renewal needs no disk, so a client keeps its lease even if the disk of its only endpoint
 // hangs. A leader with such a disk becomes a follower first.
 func TestLeaseIsRenewedThroughAStalledMember(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	needRoot(t, "strace")
 	for _, role := range []string{"follower", "leader"} {

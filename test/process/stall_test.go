@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
 
@@ -36,6 +37,7 @@ func stallDisk(t *testing.T, m *member) *testproc.Process {
 // leads and takes writes. All say what is the matter. The member ends when it is told
 // to, and goes on with its directory when it is started again.
 func TestLeaderWhoseDiskStalls(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	needRoot(t, "strace")
 	ms := formed(t)

@@ -118,13 +118,9 @@ func TestMixedVersions(t *testing.T) {
 // of the other, which takes a snapshot. In the end a member of the release
 // holds the same as the others after writes of every kind.
 func TestRollingUpgrade(t *testing.T) {
+	depth.Slow(t)
 	for _, release := range testproc.Releases {
-		t.Run(string(release), func(t *testing.T) {
-			if release != testproc.LastRelease {
-				depth.Slow(t)
-			}
-			rollingUpgrade(t, release)
-		})
+		t.Run(string(release), func(t *testing.T) { rollingUpgrade(t, release) })
 	}
 }
 

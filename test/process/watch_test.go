@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
 )
 
 // observers are clients that each record the events of one watch. The clients start at
@@ -95,6 +97,7 @@ func (o *observers) least() int64 {
 // When a member is killed, its watches resume at another member without gaps or duplicates.
 // The events are compared with a replay of the whole history.
 func TestWatchesOutliveMembers(t *testing.T) {
+	depth.Slow(t)
 	ms := formed(t)
 	o := newObservers(t, 6, ms)
 	c := dial(t, ms...)

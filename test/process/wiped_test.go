@@ -140,6 +140,7 @@ func TestWipedBesideOneThatIsBehind(t *testing.T) {
 // node. It votes in place of the old one once it has caught up; nobody has to do
 // anything.
 func TestWipedVoterSameAddress(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	fill(t, dial(t, ms...), "a", 10)
@@ -215,6 +216,7 @@ func dialCounting(t *testing.T, m *member, key string) (*clientv3.Client, *atomi
 // A leader is stopped (SIGSTOP) while another is elected and takes a write.
 // Woken up, it must not answer a read from before.
 func TestStaleReadFromPausedLeader(t *testing.T) {
+	depth.Slow(t)
 	t.Parallel()
 	ms := formed(t)
 	old := leader(t, ms)

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/recovery"
 	"github.com/musterhq/muster/internal/testkit/crashfs"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/servertest"
 )
@@ -86,6 +87,9 @@ func TestLostWritesHaltTheCluster(t *testing.T) {
 		"witness was replaced": {members: 3, written: 5, removeThem: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "shorter log" {
+				depth.Slow(t)
+			}
 			servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 				witnesses := r.create(t, c)
 				keep := checkHalted(t, c, witnesses)

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 	"github.com/musterhq/muster/pki"
 )
@@ -520,6 +521,9 @@ func TestMembersWithNothingInCommonMeetWithANewToken(t *testing.T) {
 func TestTokenExpiresDuringTheFounding(t *testing.T) {
 	for early := time.Millisecond; early < 2*time.Second; early *= 10 {
 		subtestInVirtualTime(t, early.String(), func(t *testing.T) {
+			if early != 100*time.Millisecond {
+				depth.Slow(t)
+			}
 			c := newTokenCluster(t)
 			c.token = muster.NewToken(5 * time.Second)
 			info, err := muster.ParseToken(c.token)

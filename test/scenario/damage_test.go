@@ -216,6 +216,9 @@ func TestAnyDamageHeals(t *testing.T) {
 	for seed := range *damageSeeds * len(fileKinds) {
 		kind := fileKinds[seed%len(fileKinds)]
 		subtestInVirtualTime(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
+			if seed%4 != 0 {
+				depth.Slow(t)
+			}
 			c := startStores(t, 3, uint64(seed), scrubInterval)
 			c.Join(t.Context(), "n4")
 			if c.rand.IntN(2) == 0 {
@@ -369,6 +372,9 @@ func TestDamagedLogIsKeptUntilAQuorumAgrees(t *testing.T) {
 	for name, step := range steps {
 		for _, leader := range []string{"n1", "n2", "n3"} {
 			subtestInVirtualTime(t, name+"/leader "+leader, func(t *testing.T) {
+				if leader != "n3" {
+					depth.Slow(t)
+				}
 				c := startStores(t, 3, 1, scrubInterval)
 				if err := c.Leader(t.Context()).Transfer(t.Context(), c.Member(leader).Status().Self.ID); err != nil {
 					t.Fatal(err)
@@ -469,6 +475,9 @@ func (fs *interruptedFS) Rename(from, to string) error {
 func TestRepairInterruptedAtEachStep(t *testing.T) {
 	for _, kind := range []string{"machine/CURRENT", "snapshot/image-*/MANIFEST", logSegments} {
 		subtestInVirtualTime(t, filepath.Base(kind), func(t *testing.T) {
+			if kind != "machine/CURRENT" {
+				depth.Slow(t)
+			}
 			c := startStores(t, 3, 1, scrubInterval)
 			c.dropOldLog()
 			for steps, finished := int64(1), false; !finished; steps++ {

@@ -113,6 +113,9 @@ func (x countingNetwork) Dial(ctx context.Context, addr string) (net.Conn, error
 func TestMinorityPartitionDuringFormation(t *testing.T) {
 	for step := range int64(20) {
 		t.Run(fmt.Sprint("step", step), func(t *testing.T) {
+			if step%4 != 0 {
+				depth.Slow(t)
+			}
 			inVirtualTime(t, func(t *testing.T) {
 				var c *mustertest.Cluster
 				var dials atomic.Int64

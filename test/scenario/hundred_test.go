@@ -17,6 +17,7 @@ import (
 // response. Some crash before they are added and leave nothing behind. Repeated
 // requests get the same response.
 func TestHundredJoinsAtOnce(t *testing.T) {
+	depth.Slow(t)
 	inVirtualTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := startCluster(t, mustertest.Options{})

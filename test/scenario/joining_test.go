@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -202,6 +203,9 @@ func TestFirstAppendLostConnectionNotUp(t *testing.T) {
 func TestPanicOnShutdownDuringJoin(t *testing.T) {
 	for part := range 3 {
 		t.Run(fmt.Sprint(part), func(t *testing.T) {
+			if part > 0 {
+				depth.Slow(t)
+			}
 			inVirtualTime(t, func(t *testing.T) {
 				c := startCluster(t, mustertest.Options{})
 				for k := range 8 {

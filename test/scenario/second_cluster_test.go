@@ -102,6 +102,9 @@ func TestWipedSingleFounderJoins(t *testing.T) {
 	for name, protect := range credentials {
 		for _, leader := range []string{"n1", "n2"} {
 			t.Run(name+"/"+leader+" leads", func(t *testing.T) {
+				if name != "plain" {
+					depth.Slow(t)
+				}
 				inVirtualTime(t, func(t *testing.T) {
 					secure := protect(t)
 					var users atomic.Bool
@@ -365,6 +368,9 @@ func TestNodesWithOtherCredentialsFoundNothing(t *testing.T) {
 				continue
 			}
 			t.Run(name+"/"+other, func(t *testing.T) {
+				if name != "plain" || other != "cluster token" {
+					depth.Slow(t)
+				}
 				inVirtualTime(t, func(t *testing.T) {
 					secure := protect(t)
 					c := mustertest.New(t, mustertest.Options{Config: func(name string, cfg *muster.Config) {

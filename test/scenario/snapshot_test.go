@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/storage/raftlog"
+	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/mustertest"
 )
 
@@ -70,6 +71,9 @@ func TestLogCompactedNeedsSnapshot(t *testing.T) {
 func TestSnapshotStreamCutOrReportLost(t *testing.T) {
 	for _, harm := range []string{"cut", "report lost", "lost for long", "receiver restarts", "sender restarts"} {
 		t.Run(harm, func(t *testing.T) {
+			if harm != "cut" && harm != "report lost" {
+				depth.Slow(t)
+			}
 			inVirtualTime(t, func(t *testing.T) { harmedSnapshot(t, harm) })
 		})
 	}

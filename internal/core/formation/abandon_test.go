@@ -274,7 +274,7 @@ func (c *chaos) speak() {
 // TestAbandonModel: whatever happens, two clusters never come of an operator's
 // word that is true.
 func TestAbandonModel(t *testing.T) {
-	spoken, runs := 0, depth.Share(1000)
+	spoken, runs := 0, depth.Seeds(1000)
 	for seed := range uint64(runs) {
 		for _, begin := range []func(uint64, int) *chaos{newChaos, newOpenChaos} {
 			speaking := func(seed uint64, wipes int) *chaos {

@@ -86,6 +86,7 @@ func TestReductionsLoseNothing(t *testing.T) {
 // TestExplorerCoversTime checks that the explorer, which has no clocks, reaches
 // every state of the disks that occurs with clocks, retries and delays.
 func TestExplorerCoversTime(t *testing.T) {
+	depth.Slow(t)
 	scopes, runs := []scope{
 		{seeds: 3, wipes: 1, attempts: 2},
 		{open: 3, expect: 2, wipes: 1, attempts: 2},

@@ -333,7 +333,7 @@ func run(c *chaos, seed uint64, verbose bool) string {
 // cluster, and that all nodes join it when the faults stop, unless a majority
 // of the founders that accepted a genesis is gone.
 func TestModel(t *testing.T) {
-	for seed := range uint64(depth.Share(1200)) {
+	for seed := range uint64(depth.Seeds(1200)) {
 		if bad := runSeed(newChaos, seed, int(seed%4)); bad != "" {
 			t.Fatal(bad)
 		}

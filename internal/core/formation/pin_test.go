@@ -123,7 +123,7 @@ func TestCrashBetweenPinAndSave(t *testing.T) {
 // something, and that no node moves from one cluster to another.
 func TestPinModel(t *testing.T) {
 	again := 0
-	for seed := range uint64(depth.Share(1000)) {
+	for seed := range uint64(depth.Seeds(1000)) {
 		begin := func(seed uint64, wipes int) *chaos {
 			c := newChaos(seed, wipes)
 			c.pins = map[string]cluster.ClusterID{}

@@ -43,7 +43,7 @@ func (w *world) twoHistories(restored map[wire.Identity]string) string {
 // TestOneSetOfSeedsServesOneHistory restores random nodes from one or two backups, before and
 // while they start, with crashes, partitions and lost messages.
 func TestOneSetOfSeedsServesOneHistory(t *testing.T) {
-	for seed := range uint64(depth.Share(500)) {
+	for seed := range uint64(depth.Seeds(500)) {
 		c := newChaos(seed, 0)
 		static := seed%2 == 0
 		if !static {

@@ -78,7 +78,7 @@ func stateOf(t *testing.T, members string) State {
 // the operator follows the advice.
 func TestAdvisedRemovalIsAccepted(t *testing.T) {
 	followed := 0
-	for seed := range uint64(depth.Share(5000)) {
+	for seed := range uint64(depth.Seeds(5000)) {
 		s, p := anything(rand.New(rand.NewPCG(seed, 7)))
 		_, why := Plan(s, p)
 		for _, r := range why {

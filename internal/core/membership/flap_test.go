@@ -14,7 +14,7 @@ import (
 // changes and no more.
 func TestReplaceDeadFlapping(t *testing.T) {
 	flaps, changes := 0, 0
-	for seed := range uint64(depth.Share(200)) {
+	for seed := range uint64(depth.Seeds(200)) {
 		r := rand.New(rand.NewPCG(seed, 6))
 		w := flapper{r: r, p: Policy{DeadTicks: 30, RemoveTicks: 100000, StabilityTicks: 5}}
 		for i, n := 0, 3+r.IntN(6); i < n; i++ {

@@ -20,7 +20,7 @@ const maxChanges = 12
 // to rest; a role is not given and taken back.
 func TestPlanIsSafe(t *testing.T) {
 	kinds := map[string]int{}
-	for seed := range uint64(depth.Share(40000)) {
+	for seed := range uint64(depth.Seeds(40000)) {
 		s, p := anything(rand.New(rand.NewPCG(seed, 2)))
 		start, story := s, ""
 		touched := map[cluster.NodeID]bool{}
@@ -155,7 +155,7 @@ func half(voters []MemberState) bool {
 // TestPaused: nothing is done while it is paused, whatever there is to do, and
 // who would be touched is told so.
 func TestPaused(t *testing.T) {
-	for seed := range uint64(depth.Share(5000)) {
+	for seed := range uint64(depth.Seeds(5000)) {
 		s, p := anything(rand.New(rand.NewPCG(seed, 4)))
 		would, _ := Plan(s, p)
 		s.Paused = "for lunch"

@@ -14,7 +14,7 @@ import (
 // it leaves no fewer voters than the floor unless it is told to.
 func TestRemoveIsSafe(t *testing.T) {
 	refused, done, below := 0, 0, 0
-	for seed := range uint64(depth.Share(30000)) {
+	for seed := range uint64(depth.Seeds(30000)) {
 		r := rand.New(rand.NewPCG(seed, 3))
 		s, p := anything(r)
 		id, anyhow := s.Members[r.IntN(len(s.Members))].Member.ID, r.IntN(2) == 0
@@ -52,7 +52,7 @@ func TestRemoveIsSafe(t *testing.T) {
 // stays with it.
 func TestStandDownIsSafe(t *testing.T) {
 	refused, done := 0, 0
-	for seed := range uint64(depth.Share(30000)) {
+	for seed := range uint64(depth.Seeds(30000)) {
 		r := rand.New(rand.NewPCG(seed, 5))
 		s, p := anything(r)
 		m := s.Members[r.IntN(len(s.Members))]
@@ -83,7 +83,7 @@ func TestStandDownIsSafe(t *testing.T) {
 // would have done it, or goes on standby, or it is said why not.
 func TestPromoteIsSafe(t *testing.T) {
 	refused, done, standby := 0, 0, 0
-	for seed := range uint64(depth.Share(30000)) {
+	for seed := range uint64(depth.Seeds(30000)) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		s, p := anything(r)
 		m := &s.Members[r.IntN(len(s.Members))]
@@ -157,7 +157,7 @@ func TestRemovalCostsAtMostOneVote(t *testing.T) {
 // its failure, and that the planner then leaves the new leader its vote.
 func TestLeadIsSafe(t *testing.T) {
 	done := 0
-	for seed := range uint64(depth.Share(30000)) {
+	for seed := range uint64(depth.Seeds(30000)) {
 		r := rand.New(rand.NewPCG(seed, 8))
 		s, p := anything(r)
 		m := &s.Members[r.IntN(len(s.Members))].Member

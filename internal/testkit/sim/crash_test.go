@@ -134,6 +134,9 @@ func TestPowerLossDuringConfChange(t *testing.T) {
 	for what, change := range changes {
 		for who, victim := range victims {
 			t.Run(what+"/"+who, func(t *testing.T) {
+				if what != "promote" || who != "leader" {
+					depth.Slow(t)
+				}
 				atEachOperation(t, 6, func(s *scene, b *blow) {
 					l := s.busy()
 					s.deal(b, victim(s, l))
