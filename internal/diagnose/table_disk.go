@@ -37,10 +37,10 @@ var (
 	DiskReserve = reason[func(available, directory, reserve string) Reason](event.CodeDiskReserve,
 		"this member has {available} left on the disk of {directory}, including its reserve files, and keeps {reserve} "+
 			"for deletes and compactions; puts are refused unless a quorum of other voters has room",
-		"delete keys and compact; or free some space there, outside the data directory")
+		"compact the history, or delete keys and compact; or free some space there, outside the data directory")
 	DiskReserveInodes = reason[func(available, directory, reserve string) Reason](event.CodeDiskReserve, "",
 		"each file takes an inode, whatever its size: delete files of other programs on that file system; "+
-			"if the data directory has most of the files, delete keys and compact")
+			"if the data directory has most of the files, compact the history")
 	DiskFull = reason[func(err error) Reason](event.CodeDiskFull,
 		"the disk of this node's data directory is full, and it takes no writes: {error}",
 		"free some space there, outside the data directory, or raise the file system's quota; the node then continues by itself")
