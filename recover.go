@@ -50,6 +50,10 @@ type Inspection struct {
 	// repair needs entries that the state machine lacks, Start fails; see [OpenRemains].
 	Damage string `json:"damage,omitempty"`
 
+	// LogInDoubt is true if the end of the log was incomplete or damaged. The member may have acknowledged writes
+	// after LastIndex, which only other members still have.
+	LogInDoubt bool `json:"log_in_doubt,omitempty"`
+
 	// BestCopy is true if the cluster has stopped because other members have lost acknowledged writes, and
 	// this member is the one to keep.
 	BestCopy bool `json:"best_copy,omitempty"`
@@ -94,10 +98,11 @@ type Report = Inspection
 // Reformation is the result of ForceNew.
 type Reformation struct {
 	Report                      // the data directory afterwards
-	Kept    uint64              `json:"kept"`    // index of the last entry of the old cluster
-	Unknown uint64              `json:"unknown"` // number of entries up to Kept that were not known to be committed
-	Lost    []cluster.Tombstone `json:"lost"`    // the removed members, sorted by ID
-	Before  bool                `json:"before"`  // an earlier call had already done it
+	Kept    uint64              `json:"kept"`               // index of the last entry of the old cluster
+	Unknown uint64              `json:"unknown"`            // number of entries up to Kept that were not known to be committed
+	Lost    []cluster.Tombstone `json:"lost"`               // the removed members, sorted by ID
+	Before  bool                `json:"before"`             // an earlier call had already done it
+	LostEnd bool                `json:"lost_end,omitempty"` // LogInDoubt was true, so acknowledged writes after Kept may be lost
 }
 
 // Inspect reads the data directory of a stopped node without changing its content. It needs no
@@ -134,7 +139,7 @@ type ForceNewOptions struct {
 // what it began. Errors: ErrData, ErrDisk.
 func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
 	out, err := recovery.ForceNew(dir, recovery.Options{Cluster: opt.Cluster, Outdated: opt.Outdated})
-	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before}, classify(err)
+	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before, out.LostEnd}, classify(err)
 }
 
 // LastStart returns the time at which the node in dir was last started, or was restored if it has not

@@ -174,6 +174,9 @@ func printInspection(w io.Writer, r *muster.Inspection) {
 		line("damaged", "%s", r.Damage)
 	}
 	line("last entry", "term %d, index %d", r.LastTerm, r.LastIndex)
+	if r.LogInDoubt {
+		line("in doubt", "the end of the log was incomplete or damaged, and may have held later acknowledged writes")
+	}
 	line("term", "%d", r.Term)
 	line("committed", "at least to index %d; %d later entries may be committed or not", r.Committed, r.LastIndex-r.Committed)
 	line("snapshot", "index %d; the log begins at index %d", r.Snapshot, r.First)
@@ -223,6 +226,9 @@ func printReformation(w io.Writer, r *muster.Reformation) {
 		printf(w, "; it was known to be committed up to index %d", r.Kept-r.Unknown)
 	}
 	fmt.Fprintln(w, ".")
+	if r.LostEnd {
+		fmt.Fprintln(w, "Possibly lost: later writes at the end of this log, which was incomplete or damaged.")
+	}
 	if r.Damage != "" {
 		printf(w, "Damaged: %s.\n", r.Damage)
 		printf(w, "If %s then doesn't start, keep all data directories, and run: muster snapshot save saved.db --data-dir %s\n",

@@ -1,6 +1,7 @@
 package salvage
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"strings"
@@ -61,7 +62,7 @@ func (r *Report) Missing() (lines []string) {
 		add(k.Kept != 0, "the value of key %q from revision %d; the key has that of revision %d", k.Key, k.Revision, k.Kept)
 	}
 	for _, keys := range loss.Ranges {
-		add(true, "possibly writes and deletes of %s, whose names are lost too", describeRange(keys))
+		add(true, "possibly writes and deletes of %s", describeRange(keys))
 	}
 	add(loss.Leases, "possibly leases; a key whose lease is missing never expires")
 	add(loss.Users, "possibly users, roles, and that authentication is enabled: check them before clients can connect")
@@ -96,6 +97,8 @@ func describeRange(r kv.KeyRange) string {
 		return fmt.Sprintf("keys from %q on", r.First)
 	case len(r.First) == 0:
 		return fmt.Sprintf("keys up to %q", r.Last)
+	case bytes.Equal(r.First, r.Last):
+		return fmt.Sprintf("the key %q", r.First)
 	}
 	return fmt.Sprintf("keys from %q to %q", r.First, r.Last)
 }

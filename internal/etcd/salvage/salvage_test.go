@@ -2,6 +2,7 @@ package salvage_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -474,6 +475,38 @@ func TestMemberThatCannotStartIsUnfit(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Damage at the end of the log looks like a write that a crash has interrupted. force-new goes on without that
+// record, and both commands must say so.
+func TestForceNewReportsADamagedEndOfTheLog(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, cluster *servertest.Cluster) {
+		m := found(t, cluster, 2, false)
+		m.put(10, 100)
+		m.Host = cluster.Leader()
+		cluster.Followers()[0].Kill() // so that no record about a commit follows the put
+		last := write{value: bytes.Repeat([]byte("last"), 20)}
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		_, _ = pb.NewKVClient(m.Conn()).Put(ctx, &pb.PutRequest{Key: []byte("last"), Value: last.value}) // it times out
+		m.Kill()
+		m.written["last"] = last
+		m.harmValue("last", "log/*.log")
+		delete(m.written, "last")
+
+		opt := recovery.Options{FS: m.Disk()}
+		report, err := recovery.Inspect(servertest.DataDir, opt)
+		m.must(err)
+		if unfit, err := salvage.MarkUnfit(m.Context(), (*muster.Inspection)(&report)); err != nil || unfit || !report.LogInDoubt {
+			t.Errorf("inspection: %+v, error: %v", report, err)
+		}
+		if out, err := recovery.ForceNew(servertest.DataDir, opt); err != nil || !out.LostEnd {
+			t.Errorf("force-new: %+v, error: %v", out, err)
+		}
+		if started, _ := m.check("after force-new"); !started {
+			t.Error("the member doesn't start")
+		}
+	})
 }
 
 // Members that keep their votes and their entries need no quorum for the repair.

@@ -24,6 +24,9 @@ func MarkUnfit(ctx context.Context, r *muster.Inspection) (bool, error) {
 		return false, err
 	}
 	defer remains.Close()
+	if r.LogInDoubt { // force-new gives up the entries after the intact end
+		remains.LastIndex = min(remains.LastIndex, r.LastIndex)
+	}
 	cause, err := whyIncomplete(ctx, remains)
 	if cause == "" {
 		return false, err

@@ -52,6 +52,7 @@ type Report struct {
 	Joint           bool
 	Outdated, Unfit string
 	Damage          string
+	LogInDoubt      bool
 	BestCopy        bool
 }
 
@@ -68,6 +69,7 @@ type Outcome struct {
 	Kept, Unknown uint64
 	Lost          []cluster.Tombstone
 	Before        bool
+	LostEnd       bool
 }
 
 // Inspect reads the data directory of a stopped member. It changes neither the state nor the log,
@@ -211,6 +213,7 @@ func (p *stopped) report() Report {
 		Stage: string(cmp.Or(h.State.Stage, wire.Blank)), Restored: h.State.Restored != nil,
 		Term: h.Term, LastTerm: h.LastTerm, LastIndex: h.Last, First: h.First, Committed: h.Commit, Snapshot: h.Image,
 		Members: all.Members, Removed: all.Removed, Joint: h.Replayed.Joint, Damage: p.damage,
+		LogInDoubt: h.Doubt != raftlog.Doubt{},
 	}
 	r.Outdated = cmp.Or(h.State.Outdated, member.RolledBackCause(h.State.RolledBack))
 	if keep, ok := h.State.BetterCopy(r.ID); ok && h.State.Outdated == "" {
@@ -279,7 +282,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	if err := p.reread(); err != nil {
 		return Outcome{Report: r}, err
 	}
-	out := Outcome{Before: p.held.Reformed() && r.Outdated == ""}
+	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
 	if !out.Before {
 		if err := p.reform(); err != nil {
 			return Outcome{Report: r}, err
