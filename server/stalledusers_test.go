@@ -103,6 +103,7 @@ func TestStalledMemberRefusesRemovedCredentials(t *testing.T) {
 		conn, auth := h.Conn(), pb.NewAuthClient(leader)
 		ann, _ := lt.login(leader, "ann")
 		bob, _ := lt.login(leader, "bob")
+		time.Sleep(renewalInterval) // so that the follower applies the logins
 		resume := lt.stall(h)
 		lt.must(auth.RoleRevokePermission(lt.root,
 			&pb.AuthRoleRevokePermissionRequest{Role: "bob", Key: []byte("a/"), RangeEnd: []byte("a0")}))
