@@ -3,6 +3,7 @@ package server_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
 	"github.com/musterhq/muster/internal/testkit/depth"
 	"github.com/musterhq/muster/internal/testkit/eventually"
@@ -258,4 +260,34 @@ func TestHealthCheckReportsAnObstacleThatAroseDuringIt(t *testing.T) {
 			slow.SetApplyDelay(0)
 		})
 	}
+}
+
+// One large delete stalls all members at once. If they stayed unready, a load balancer would have no endpoint.
+func TestMembersAreHealthyAsSoonAsALongCommandIsApplied(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, nil)
+		time.Sleep(2 * time.Second)
+		for _, h := range hosts {
+			h.SetApplyDelay(time.Hour)
+		}
+		_, _ = pb.NewKVClient(c.Leader().Conn()).Put(t.Context(), &pb.PutRequest{Key: []byte("long")}) // it times out
+		eventually.True(t, "the leader knows of all stalls", func() bool {
+			works := func(m cluster.MemberStatus) bool { return m.ApplyStalled == 0 }
+			return !slices.ContainsFunc(c.Leader().Server().Status().Members, works)
+		})
+		for _, h := range hosts {
+			h.SetApplyDelay(0)
+		}
+		time.Sleep(time.Second)
+		for _, h := range hosts {
+			if err := checkServing(t.Context(), h, true); err != nil {
+				t.Error(err)
+			}
+			for _, m := range h.Server().Status().Members {
+				if m.ApplyStalled > 0 {
+					t.Errorf("%s reports that the store of %s hangs", h.Name, m.Name)
+				}
+			}
+		}
+	})
 }

@@ -93,7 +93,7 @@ func (r *Replica) memberState(m cluster.Member, pr tracker.Progress) membership.
 	p, hangs := r.peers.known[m.ID], r.logHangs(m.ID)
 	ms := membership.MemberState{
 		Member: m, Match: pr.Match, Snapshotting: pr.State == tracker.StateSnapshot,
-		Stalled: r.logStalled(m.ID) > 0, ApplyStalled: r.applyStalled(m.ID) > 0,
+		Stalled: r.logStalled(m.ID) > 0, ApplyStalled: r.applyStalled(m.ID),
 	}
 	switch {
 	case hangs > 0:

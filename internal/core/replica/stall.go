@@ -169,10 +169,11 @@ func (r *Replica) watchWorkers() {
 	case r.termStart > 0:
 		r.transferIfStalled()
 	case r.basic.Lead != raft.None && (w.log.stalled || w.apply.stalled):
-		r.sends.to(cluster.NodeID(r.basic.Lead)).Stall = &wire.Stall{
-			Log:   uint64(r.millis(w.log.ticks(r.tick))),
-			Apply: uint64(r.millis(w.apply.ticks(r.tick))),
+		s := &wire.Stall{Log: uint64(r.millis(w.log.ticks(r.tick)))}
+		if w.apply.stalled {
+			s.Apply = max(1, uint64(r.millis(r.applyHangs(r.cfg.Self.ID))))
 		}
+		r.sends.to(cluster.NodeID(r.basic.Lead)).Stall = s
 	}
 }
 
@@ -313,10 +314,23 @@ func (r *Replica) logHangs(id cluster.NodeID) uint64 {
 	return min(stalled, r.tick-r.peers.known[id].stored)
 }
 
-// applyStalled is like logStalled, for the applier.
-func (r *Replica) applyStalled(id cluster.NodeID) uint64 {
+// applyStalled reports whether the applier of a member hangs, or did lately. Such a member should not lead.
+func (r *Replica) applyStalled(id cluster.NodeID) bool {
 	if id == r.cfg.Self.ID {
-		return r.workers.apply.ticks(r.tick)
+		return r.workers.apply.stalled
 	}
-	return r.reportedStall(r.peers.known[id]).apply
+	return r.reportedStall(r.peers.known[id]).apply > 0
+}
+
+// applyHangs is like logHangs, for the applier. The status reports it instead of applyStalled, because a member
+// serves again as soon as one long command is applied.
+func (r *Replica) applyHangs(id cluster.NodeID) uint64 {
+	if id == r.cfg.Self.ID {
+		if apply := &r.workers.apply; apply.hangs(r.tick) {
+			return apply.busy(r.tick)
+		}
+	} else if ticks := r.reportedStall(r.peers.known[id]).apply; ticks > 1 { // see wire.Stall
+		return ticks
+	}
+	return 0
 }

@@ -209,7 +209,7 @@ func TestLeaderWithStalledApplier(t *testing.T) {
 		if stayed := w.leader() == l; stayed != all {
 			t.Errorf("all are busy: %v; the leader stayed: %v", all, stayed)
 		}
-		if l.rep.applyStalled(l.self.ID) == 0 {
+		if !l.rep.applyStalled(l.self.ID) {
 			t.Error("the leader doesn't know that its applier has stalled")
 		}
 	}

@@ -42,7 +42,7 @@ func (r *Replica) Status() cluster.Status {
 		if m.ID == self.ID {
 			ms.Applied = r.applied
 		}
-		ms.DiskStalled, ms.ApplyStalled = r.millis(r.logStalled(m.ID)), r.millis(r.applyStalled(m.ID))
+		ms.DiskStalled, ms.ApplyStalled = r.millis(r.logStalled(m.ID)), r.millis(r.applyHangs(m.ID))
 		s.Members = append(s.Members, ms)
 	}
 	return s
