@@ -28,8 +28,12 @@ var (
 	keepLogs   = flag.Bool("keep", false, "also keep the logs of runs that pass")
 )
 
-// fullRuns is the number of runs from which each of the situations must be reached.
-const fullRuns = 200
+// fullRuns is the number of runs from which each of the situations must be reached. So many runs can miss a rare one
+// by chance. The drill then goes on, for at most maxRuns in all.
+const (
+	fullRuns = 200
+	maxRuns  = 4 * fullRuns
+)
 
 // heapPerRun is the memory that each of the concurrent runs may fill before garbage is collected.
 const heapPerRun = 768 << 20
@@ -48,11 +52,18 @@ func TestDrill(t *testing.T) {
 		workers sync.WaitGroup
 		total   totals
 	)
+	missing := func(runs int64) []string {
+		if runs < fullRuns || *with != "" || *size != 0 {
+			return nil
+		}
+		return total.reached.missing()
+	}
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for !(t.Failed() && failFast()) {
 				n := total.runs.Add(1)
-				if n > int64(want) && time.Duration(total.elapsed.Load()) >= *virtualFor {
+				enough := n > int64(want) && time.Duration(total.elapsed.Load()) >= *virtualFor
+				if enough && (n > maxRuns || len(missing(n-1)) == 0) {
 					total.runs.Add(-1)
 					return
 				}
@@ -63,8 +74,8 @@ func TestDrill(t *testing.T) {
 	}
 	workers.Wait()
 	fmt.Print(&total)
-	if missing := total.reached.missing(); len(missing) > 0 && total.runs.Load() >= fullRuns && *with == "" && *size == 0 {
-		t.Errorf("no run has reached: %s", strings.Join(missing, "; "))
+	if names := missing(total.runs.Load()); len(names) > 0 {
+		t.Errorf("no run has reached: %s", strings.Join(names, "; "))
 	}
 }
 

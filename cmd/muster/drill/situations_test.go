@@ -64,6 +64,8 @@ func (s *situations) missing() []string {
 	for _, a := range allActions() {
 		want = append(want, a.name)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return slices.DeleteFunc(want, func(name string) bool { return s.counts[name] > 0 })
 }
 
