@@ -652,3 +652,20 @@ func TestTimeWithoutQuorumDoesNotCount(t *testing.T) {
 		})
 	})
 }
+
+// An only member leads while it waits for the last requests, although it accepts no more renewals.
+func TestLeaseSurvivesASlowStop(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(1, nil)[0]
+		time.Sleep(5 * time.Second) // the grace of the first leader ends
+		lt := &leaseTest{Cluster: c, t: t, root: t.Context(), dial: (*servertest.Host).Conn}
+		lt.grant(1, 2)
+		time.AfterFunc(4*time.Second, lt.stall(h))
+		h.Stop()
+		lt.must(nil, h.Start())
+		c.WaitReady(h)
+		if !lt.exists(1) {
+			t.Error("the lease has expired while the member was stopping")
+		}
+	})
+}

@@ -218,7 +218,9 @@ func newServer(
 	s.admin = s.newAdmin(address.NetworkOf(ctx))
 	s.budget = budget.New(cfg.Limits.responseBytes(), log)
 	s.budget.MaxResponse = cfg.Limits.MaxResponseBytes
-	leases := lessor.NewKeeper(lessor.Config{Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log})
+	leases := lessor.NewKeeper(lessor.Config{
+		Node: s.node, Store: store, RequestTimeout: cfg.RequestTimeout, Logger: log, Stopping: s.stopping.Done(),
+	})
 	if auth.JWT != nil {
 		auth.JWT.Clock = s.services.Clock
 	}

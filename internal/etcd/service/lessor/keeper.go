@@ -48,6 +48,9 @@ type Config struct {
 	RequestTimeout     time.Duration // default 7 s
 	CheckpointInterval time.Duration // default DefaultCheckpointInterval
 	Logger             *slog.Logger  // optional
+
+	// Stopping is closed when the member no longer accepts renewals from clients. It may be nil.
+	Stopping <-chan struct{}
 }
 
 // Keeper runs the [Lessor] of a member. If another member leads, it sends the requests
@@ -123,8 +126,15 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 		if err != nil {
 			k.cfg.Logger.Debug("could not take over the leases; trying again", "term", term, "err", err)
 		}
-		// A leader without a quorum can't renew leases, so it must not decide that they have expired.
+		// A leader that can't renew leases must not decide that they have expired. It can't without a quorum, or
+		// after it has closed its client port.
 		confirmed := k.lessor.awaitQuorum(func() error { return k.confirm(ctx) }) == nil
+		select {
+		case <-k.cfg.Stopping:
+			<-ctx.Done()
+			return
+		default:
+		}
 		if confirmed && busy.CompareAndSwap(false, true) {
 			revoking.Go(func() { k.revokeExpired(ctx); busy.Store(false) })
 		}
