@@ -160,7 +160,7 @@ func (a *Authority) CheckRevoked(ctx context.Context, cert *x509.Certificate) (r
 	if revoked, certain := a.keyring.Revoked(cert); certain {
 		return revoked, nil
 	}
-	if err := a.node.node().SyncKeyring(ctx); err != nil { // it reports why a newer record can't be used
+	if err := a.node.node().SyncKeyring(ctx); err != nil { // its error says why the newer keyring can't be used
 		return true, err
 	}
 	return a.Revoked(cert), nil

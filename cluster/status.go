@@ -38,7 +38,7 @@ type Glance struct {
 	Term      uint64
 	Committed uint64 // log index; on a leader at least the highest that other members have learned from it
 	Applied   uint64 // log index, read after Committed
-	Previewed uint64 // committed log index up to which a statemachine.Previewer has been told of the log
+	Previewed uint64 // highest committed index whose commands were passed to statemachine.Previewer
 }
 
 // KnownAs returns the ID by which clients of the etcd API know the member g.Self.

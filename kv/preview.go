@@ -35,8 +35,8 @@ const maxPreviewed = 100_000
 // preview holds the previewed commands.
 type preview struct {
 	leases, users previewList // the commands that can change leases, and those that can change users
-	logins        previewList // kept apart, because there may be many, and an outlook needs only the one of a token
-	serial        uint64      // of the last command; only Preview uses it
+	logins        previewList // a separate list, because there may be many logins, and a token needs only one of them
+	serial        uint64      // the serial of the last command; only Preview uses this field
 
 	// The last results of AuthOutlook: for the whole log, and for a part of it. Each renewal needs them.
 	wholeAuth, partialAuth atomic.Pointer[cachedAuthOutlook]
@@ -265,10 +265,10 @@ type AuthOutlook struct {
 	before *Auth       // the users at Applied
 	logins []previewed // the logins after Applied, including those that will be refused
 
-	// The serial numbers of commands.
-	revisions    []uint64          // those that raise the revision of the users
-	loggedOut    map[string]uint64 // for each user, the last one before which no token of the user is valid
-	allLoggedOut uint64            // the last one before which no token is valid, or 0
+	// These fields identify commands by previewed.serial, so that Login can tell whether a login comes before them.
+	revisions    []uint64          // the commands that raise the revision of the users
+	loggedOut    map[string]uint64 // for each user, the last command that invalidates the user's earlier tokens
+	allLoggedOut uint64            // the last command that invalidates all earlier tokens, or 0
 }
 
 // Login returns the user of a token that a previewed command grants, if the token is still valid. The token is that
@@ -285,7 +285,7 @@ func (o AuthOutlook) Login(token string) (user string, ok bool) {
 		if outdated || c.serial < max(o.allLoggedOut, o.loggedOut[name]) {
 			continue
 		}
-		// No later command affects whether this user can log in, so o.Auth decides as the users at the login do.
+		// No later command affects whether this user can log in, so the login has the same result in o.Auth.
 		_, _, resp, err := o.Auth.Apply(c.request, c.index, nil)
 		if err == nil && resp.(*pb.AuthenticateResponse).GetToken() == token {
 			return name, true
@@ -313,7 +313,7 @@ type cachedAuthOutlook struct {
 // AuthOutlook predicts the users, roles and login tokens after the previewed commands up to the index through. If
 // the store has applied that index, the result is its current state.
 func (s *Store) AuthOutlook(through uint64) AuthOutlook {
-	// In this order, each change that precedes one of the logins is in the list of changes.
+	// Read the logins first. Every change that precedes one of them is then in the list of changes.
 	logins, missingLogins := s.preview.logins.commands()
 	changes, missingChanges := s.preview.users.commands()
 	st := s.engine.State()

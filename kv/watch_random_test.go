@@ -287,7 +287,7 @@ func TestWatchesMatchModel(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			w := newWatchWorld(t, seed)
-			// A seed doesn't repeat exactly, because crashes don't. So go on until the rare cases have occurred.
+			// Runs with the same seed differ, so 400 steps may miss a rare case. Continue until both have occurred.
 			for i := 0; i < 400 || i < 4000 && (w.compacted == 0 || w.partialBatches == 0); i++ {
 				w.step()
 			}

@@ -14,7 +14,8 @@ type Previewer interface {
 
 	// PreviewGap is called if the previewed commands from the index first to the index last may be incomplete or wrong,
 	// because this member has received a snapshot or can't read its log. The machine can predict nothing across the
-	// gap until it has applied or restored last. A later call of Preview ends the gap before its own argument first.
+	// gap until it has applied or restored the index last. A later call of Preview replaces the log from some index on,
+	// and so removes that part of the gap.
 	//
 	// PreviewGap is called from the same goroutine as Preview, and must not block.
 	PreviewGap(first, last uint64)

@@ -133,8 +133,8 @@ func (n *Node) previewGap(first, last uint64) {
 	}
 }
 
-// previewCommit publishes the commit index up to which the log is previewed. The node's own commit index rises
-// earlier, when the state machine may still know commands that the leader has overwritten.
+// previewCommit updates cluster.Glance.Previewed. It must run after new entries were previewed: the commit index
+// rises before that, while the state machine's preview may still have commands that the leader has overwritten.
 func (n *Node) previewCommit() {
 	committed := n.live.committed.Load()
 	n.preview.committed.Store(committed)

@@ -28,8 +28,8 @@ var (
 	keepLogs   = flag.Bool("keep", false, "also keep the logs of runs that pass")
 )
 
-// fullRuns is the number of runs from which each of the situations must be reached. So many runs can miss a rare one
-// by chance. The drill then goes on, for at most maxRuns in all.
+// A drill of at least fullRuns runs must reach every required situation. If it has missed one by chance, it continues
+// for up to maxRuns runs in all.
 const (
 	fullRuns = 200
 	maxRuns  = 4 * fullRuns

@@ -37,7 +37,7 @@ func (r *Replica) adopt(s *raftpb.Snapshot) error {
 	return nil
 }
 
-// HeldSnapshot returns the index of the snapshot that waits until the applier is idle, or 0.
+// HeldSnapshot returns the index of a received snapshot that is not installed because the applier is busy, or 0.
 func (r *Replica) HeldSnapshot() uint64 { return r.heldSnapshot.GetSnapshot().GetMetadata().GetIndex() }
 
 // SnapshotPending reports whether a MsgSnap waits until the applier is idle; see Step.

@@ -314,7 +314,7 @@ func (r *Replica) logHangs(id cluster.NodeID) uint64 {
 	return min(stalled, r.tick-r.peers.known[id].stored)
 }
 
-// applyStalled reports whether the applier of a member hangs, or did lately. Such a member should not lead.
+// applyStalled reports whether the applier of a member hangs, or hung recently. Such a member should not lead.
 func (r *Replica) applyStalled(id cluster.NodeID) bool {
 	if id == r.cfg.Self.ID {
 		return r.workers.apply.stalled

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/kv"
 )
 
-// MarkUnfit sets r.Unfit if the inspected member could not start as the only one, because neither its store nor its
-// snapshot is intact and reaches the intact end of its log. It reports whether it has set r.Unfit.
+// MarkUnfit sets r.Unfit if the inspected member could not start after force-new. A start needs an intact store or
+// snapshot, and all log entries after it. MarkUnfit reports whether it has set r.Unfit.
 //
 // [muster.Inspect] can't tell that, because it opens no state machine. MarkUnfit reads the whole snapshot, and the
 // whole store if the snapshot doesn't suffice. It changes no file.

@@ -34,7 +34,7 @@ type ForwardReject struct {
 // The follower repeats it until the stall ends.
 type Stall struct {
 	Log   uint64 // how long the log writer has been stalled, in milliseconds; 0: it works
-	Apply uint64 // how long the applier has been hanging, in milliseconds; 1: it did lately, but works now
+	Apply uint64 // how long the applier has been hanging, in milliseconds; 1: it hung recently, but works now
 }
 
 // Batch is the content of a KindMessages frame.

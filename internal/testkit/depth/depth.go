@@ -40,7 +40,7 @@ func Share(n int) int {
 	return n
 }
 
-// Quick reports whether neither TEST_DEEP nor TEST_SLOW is set.
+// Quick reports whether tests run at the default level, with neither TEST_DEEP nor TEST_SLOW set.
 func Quick() bool { return !Full() && os.Getenv("TEST_SLOW") == "" }
 
 // Slow skips a test or a subtest if [Quick] is true.
@@ -50,7 +50,7 @@ func Slow(t interface{ Skip(...any) }) {
 	}
 }
 
-// Seeds is like [Share], but returns only a quarter of the share, rounded up, if [Quick] is true.
+// Seeds returns how many of n seeds a test should try: Share(n), or a quarter of that, rounded up, if [Quick] is true.
 func Seeds(n int) int {
 	if Quick() {
 		return (Share(n) + 3) / 4

@@ -89,8 +89,8 @@ func (s *State) User(name string) (*authpb.User, bool) {
 	return nil, false
 }
 
-// SameUser reports whether a user has the same password and permissions in s and in a state that was derived from s.
-// It may return false for a user who was changed and changed back.
+// SameUser reports whether a user has the same password and permissions in s and in later, which must be the result
+// of applying commands to s. It may return false for a user who was changed and changed back.
 func SameUser(s, later *State, name string) bool { return s.users[name] == later.users[name] }
 
 // Role returns the role with this name, if it exists. The root role has all permissions,

@@ -8,14 +8,14 @@ import (
 	"github.com/musterhq/muster/internal/storage/diskio"
 )
 
-// Pebble repeats a background job that has failed at once, until the database is closed. backgroundError can't
-// pause, because Pebble may hold its mutex. So the next attempt pauses in the file system. Each job either creates a
-// table or reads one before it can fail, and both operations call waitToRetry.
+// When a background job fails, Pebble retries it immediately, until the database is closed. backgroundError can't
+// sleep, because Pebble may hold its mutex. So the retry is delayed in the file system instead. Each job creates or
+// reads a table before it can fail, and both operations call waitToRetry.
 
 const (
 	// defaultRetryDelay is the time after a failure until a flush or a compaction is tried again.
 	defaultRetryDelay = 5 * time.Second
-	// shortRetryDelay takes its place where a caller may be waiting: for a read, or for a stopped engine to close.
+	// shortRetryDelay is the delay if a caller may be waiting: for a read, or for a stopped engine to close.
 	shortRetryDelay = 100 * time.Millisecond
 )
 
@@ -63,7 +63,8 @@ func (e *Engine) readTable(read func() error) error {
 		return read()
 	}
 	var err error
-	// If Pebble itself has rejected what a job has read, the same read would succeed again, and nothing would pause.
+	// If Pebble has found damage in data that was read without an error, the retry's read would succeed too, and
+	// would not be delayed. So fail the read with the error that has stopped the engine.
 	if last := e.lastJobFailure.Load(); last != nil && !isSystemError(last.err) {
 		err = e.Failure()
 	}

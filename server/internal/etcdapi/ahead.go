@@ -199,7 +199,7 @@ func (u UsersAhead) HasUser(name string) bool {
 	return exists
 }
 
-// AwaitUsers is like [Server.AwaitUsers], but waits for [UsersAhead.KnowsUsers].
+// AwaitUsers waits until [UsersAhead.KnowsUsers] is true. It is otherwise like [Server.AwaitUsers].
 func (u UsersAhead) AwaitUsers(ctx context.Context) error {
 	s := u.Server
 	if !s.isMember() {

@@ -37,7 +37,7 @@ type Authentication struct {
 // if the request names no user or if authentication is disabled, and an error for
 // an invalid token. If a committed command changes the user, caller waits until it is applied.
 func (s *Server) caller(ctx context.Context) (kv.Caller, error) {
-	o := s.usersAhead() // first, so that no change is applied unnoticed between the two steps
+	o := s.usersAhead() // read first: otherwise a change that is applied between the two calls would be missed
 	c, err := s.appliedCaller(ctx)
 	if err != nil || !o.Affects(c.Name) {
 		return c, err

@@ -56,8 +56,8 @@ const (
 	// SinceJoin is like SinceStart, except that a restarted member uses the state that it had when it stopped, if
 	// the leader has the same users or no leader is found.
 	SinceJoin
-	// Predicted requires a member that has the committed log, or the state of SinceJoin. The handler checks the caller
-	// against the users that the store predicts from the log, so the request doesn't wait for the applier.
+	// Predicted is like SinceJoin, but it is enough that the member has the committed entries in its log, even if it
+	// has not applied them. The handler checks the caller against the users that those entries will produce.
 	Predicted
 	// Local requires a member that has received the cluster's state, and has applied its own log again after a
 	// restart. It needs no quorum.

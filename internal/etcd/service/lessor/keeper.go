@@ -126,8 +126,8 @@ func (k *Keeper) lead(ctx context.Context, term uint64) {
 		if err != nil {
 			k.cfg.Logger.Debug("could not take over the leases; trying again", "term", term, "err", err)
 		}
-		// A leader that can't renew leases must not decide that they have expired. It can't without a quorum, or
-		// after it has closed its client port.
+		// A leader that has no quorum, or has closed its client port, can't renew leases. So it must not decide that
+		// they have expired.
 		confirmed := k.lessor.awaitQuorum(func() error { return k.confirm(ctx) }) == nil
 		select {
 		case <-k.cfg.Stopping:
