@@ -99,6 +99,14 @@ func (s *stallWatch) busy(tick uint64) uint64 {
 
 func (s *stallWatch) hangs(tick uint64) bool { return s.busy(tick) >= s.limit }
 
+// hangsFor returns for how many ticks the current job has been running, or 0 if that is within the limit.
+func (s *stallWatch) hangsFor(tick uint64) uint64 {
+	if !s.hangs(tick) {
+		return 0
+	}
+	return s.busy(tick)
+}
+
 // check decides whether the log writer or applier that s watches has stalled, and reports
 // whether that has changed. It runs at each tick.
 func (s *stallWatch) check(tick uint64) bool {
@@ -171,7 +179,7 @@ func (r *Replica) watchWorkers() {
 	case r.basic.Lead != raft.None && (w.log.stalled || w.apply.stalled):
 		s := &wire.Stall{Log: uint64(r.millis(w.log.ticks(r.tick)))}
 		if w.apply.stalled {
-			s.Apply = max(1, uint64(r.millis(r.applyHangs(r.cfg.Self.ID))))
+			s.Apply = max(1, uint64(r.millis(w.apply.hangsFor(r.tick))))
 		}
 		r.sends.to(cluster.NodeID(r.basic.Lead)).Stall = s
 	}
@@ -302,10 +310,7 @@ func (r *Replica) logStalled(id cluster.NodeID) uint64 {
 func (r *Replica) logHangs(id cluster.NodeID) uint64 {
 	log := &r.workers.log
 	if id == r.cfg.Self.ID {
-		if log.hangs(r.tick) {
-			return log.busy(r.tick)
-		}
-		return 0
+		return log.hangsFor(r.tick)
 	}
 	stalled := r.logStalled(id)
 	if stalled == 0 || r.tick-r.peers.known[id].stored < log.limit {
@@ -326,10 +331,9 @@ func (r *Replica) applyStalled(id cluster.NodeID) bool {
 // serves again as soon as one long command is applied.
 func (r *Replica) applyHangs(id cluster.NodeID) uint64 {
 	if id == r.cfg.Self.ID {
-		if apply := &r.workers.apply; apply.hangs(r.tick) {
-			return apply.busy(r.tick)
-		}
-	} else if ticks := r.reportedStall(r.peers.known[id]).apply; ticks > 1 { // see wire.Stall
+		return r.workers.apply.hangsFor(r.tick)
+	}
+	if ticks := r.reportedStall(r.peers.known[id]).apply; ticks > 1 { // see wire.Stall
 		return ticks
 	}
 	return 0
