@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -94,6 +95,9 @@ func (n *Node) hashState(index uint64) error {
 		return nil // this member misses the round
 	}
 	state, err := capturer.Capture()
+	if errors.Is(err, statemachine.ErrUnsavable) {
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("state machine: capture the state at index %d: %w", index, err)
 	}
@@ -118,10 +122,13 @@ func (n *Node) hashState(index uint64) error {
 func (n *Node) hash(state statemachine.Hasher, index uint64) error {
 	began := time.Now()
 	sum, err := state.Hash()
+	n.hashes.took.Store(int64(time.Since(began)))
+	if errors.Is(err, statemachine.ErrUnsavable) {
+		return nil // this member misses the round
+	}
 	if err != nil {
 		return fmt.Errorf("state machine: hash the state at index %d: %w", index, err)
 	}
-	n.hashes.took.Store(int64(time.Since(began)))
 	own := wire.StateHash{Index: index, Sum: sum}
 	n.recordHash(n.cfg.Self.NodeID, own)
 	for _, p := range n.tr.Peers() {

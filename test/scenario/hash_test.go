@@ -3,6 +3,7 @@ package scenario_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync/atomic"
@@ -210,5 +211,29 @@ func TestJoinWaitsForACapturedHash(t *testing.T) {
 		if took := time.Since(began); took < time.Second {
 			t.Errorf("the join took %v, so the state was captured twice at once", took)
 		}
+	})
+}
+
+// evenHash can be hashed only while its count is even.
+type evenHash struct{ hashedCounter }
+
+func (c evenHash) Hash() (uint64, error) {
+	if c.n.Load()%2 == 1 {
+		return 0, fmt.Errorf("%w: the count is odd", statemachine.ErrUnsavable)
+	}
+	return c.hashedCounter.Hash()
+}
+
+func TestUnhashableStateSkipsTheRound(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		all := counters{}
+		c := startCluster(t, hashEvery(time.Second, all.options(0, func(_ string, c *counter) statemachine.Memory {
+			return evenHash{hashedCounter{counter: c}}
+		})))
+		propose(t, c.Member("n1"), "x")
+		time.Sleep(5 * time.Second)
+		all["n2"].n.Add(2)
+		propose(t, c.Member("n1"), "x")
+		c.Until(t.Context(), "all name n2", func() bool { return allSay(c, event.CodeStateDiffers, "n2 differs") })
 	})
 }
