@@ -34,7 +34,8 @@ type BackupInfo struct {
 //
 // After an error, discard what was written. Errors: those of w and of [Node.ReadIndex], ErrDiskFull
 // if there is no space for a snapshot, ErrData if the snapshot is damaged while it is copied, and
-// ErrRefused if this member's state is known to differ from that of the majority.
+// ErrRefused if this member's state is known to differ from that of the majority. Like
+// [Node.TakeSnapshot], Backup returns [statemachine.ErrUnsavable] after two failed attempts.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (BackupInfo, error) {
 	meta, size, err := n.node().Backup(ctx, w)
 	switch {

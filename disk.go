@@ -11,10 +11,14 @@ import (
 // TakeSnapshot takes a snapshot now, unless the newest snapshot already has all applied entries. It then deletes the
 // older snapshots, except those that are being sent. While the disk is full, it keeps trying.
 //
+// The snapshot contains every command for which [Node.Propose] has returned a result on this member. TakeSnapshot needs
+// no quorum. To include the commands that other members have acknowledged, call [Node.ReadIndex] first.
+//
 // Most programs don't need TakeSnapshot, because a node takes snapshots by itself; see [Config.SnapshotLogBytes]. It
 // frees disk space if a snapshot holds links to files that the state machine has since deleted.
 //
-// Errors: ErrNotMember, ErrInCallback, ErrStopped, those of the disk, and the error of ctx.
+// Errors: ErrNotMember, ErrInCallback, ErrStopped, those of the disk, and the error of ctx. If two attempts, a second
+// apart, fail with [statemachine.ErrUnsavable], TakeSnapshot returns the second error.
 func (n *Node) TakeSnapshot(ctx context.Context) error { return n.node().TakeSnapshot(ctx) }
 
 // maxSegmentBytes is the size of a segment of the log on a large disk.

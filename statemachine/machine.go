@@ -11,7 +11,7 @@ import "errors"
 
 // ErrUnsavable means that the present state can't be written, but a later one may be. If Checkpoint
 // or Save returns an error that wraps it, the node does not stop. It keeps its log, reports the error
-// in Why, and tries again. If Hash does, the member skips that comparison of the states.
+// in Why, and tries again after a second. Further attempts take about a twentieth of the time at most. If Hash does, the member skips that comparison of the states.
 var ErrUnsavable = errors.New("the state can't be saved")
 
 // Entry is one committed command.

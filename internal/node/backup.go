@@ -3,24 +3,16 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
 
 	"github.com/musterhq/muster/event"
-	"github.com/musterhq/muster/internal/storage/diskio"
 	"github.com/musterhq/muster/internal/storage/snapshot"
-	"github.com/musterhq/muster/internal/wait"
-	"github.com/musterhq/muster/statemachine"
 )
 
-const (
-	// snapshotPoll is how often a backup checks whether its snapshot has been taken.
-	snapshotPoll = 20 * time.Millisecond
-	// writeGrace is how long a backup that has to end waits for a Write in flight.
-	writeGrace = 250 * time.Millisecond
-)
+// writeGrace is how long a backup that has to end waits for a Write in flight.
+const writeGrace = 250 * time.Millisecond
 
 // Backup writes a snapshot with everything that was committed before the call to w. It returns
 // the description of the snapshot and the number of bytes written; see muster.Node.Backup.
@@ -56,39 +48,21 @@ func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, siz
 // intactSnapshot returns a verified snapshot with at least the given index, which is kept until
 // ctx ends. If the current snapshot is damaged, it waits for the one that replaces it.
 func (n *Node) intactSnapshot(ctx context.Context, index uint64) (*snapshot.Snapshot, error) {
-	earlier := n.live.view.Load().SnapshotErr
 	for {
 		verified := make(chan error, 1)
-		snap, err := onLoop(ctx, n, func() *snapshot.Snapshot {
-			snap, release := n.m.SnapshotFor(index)
-			if snap != nil {
-				context.AfterFunc(ctx, release)
-				// Verify calls the state machine, so Close must wait for it.
-				n.spawn(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
-			}
-			return snap
+		snap, err := n.awaitSnapshot(ctx, index, func(snap *snapshot.Snapshot, release func()) {
+			context.AfterFunc(ctx, release)
+			// Verify calls the state machine, so Close must wait for it.
+			n.spawn(func() { verified <- n.cfg.Disk.Snapshots.Verify(snap, snapshot.Until(ctx)) })
 		})
 		if err != nil {
 			return nil, err
 		}
-		if snap != nil {
-			fault, err := receive(ctx, n, verified)
-			if err = cmp.Or(err, fault); !n.suspectSnapshot(err) {
-				return snap, err
-			}
-			index = snap.Index + 1
+		fault, err := receive(ctx, n, verified)
+		if err = cmp.Or(err, fault); !n.suspectSnapshot(err) {
+			return snap, err
 		}
-		// The member tries again after any failure, but the following errors may last.
-		switch err := n.live.view.Load().SnapshotErr; {
-		case errors.Is(err, earlier):
-		case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
-			return nil, fmt.Errorf("%w: %w", ErrDiskFull, err)
-		case errors.Is(err, snapshot.ErrInvalid), errors.Is(err, statemachine.ErrUnsavable):
-			return nil, err
-		}
-		if err := wait.Sleep(ctx, snapshotPoll); err != nil {
-			return nil, err
-		}
+		index = snap.Index + 1
 	}
 }
 

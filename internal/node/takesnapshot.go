@@ -1,10 +1,20 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"time"
 
+	"github.com/musterhq/muster/internal/node/member"
+	"github.com/musterhq/muster/internal/storage/diskio"
+	"github.com/musterhq/muster/internal/storage/snapshot"
 	"github.com/musterhq/muster/internal/wait"
 )
+
+// snapshotPoll is how often a caller checks whether its snapshot has been taken.
+const snapshotPoll = 20 * time.Millisecond
 
 // TakeSnapshot returns when the node's snapshot has everything that was applied before the call; see
 // muster.Node.TakeSnapshot.
@@ -12,26 +22,67 @@ func (n *Node) TakeSnapshot(ctx context.Context) error {
 	if err := n.checkCaller(ctx); err != nil {
 		return err
 	}
-	applied := n.live.applied.Load()
-	if applied == 0 {
+	if n.live.applied.Load() == 0 {
 		return ErrNotMember
 	}
+	// The applied index may be too low: Propose returns before the event loop learns that its command is applied.
+	index, err := onLoop(ctx, n, func() uint64 { _, committed := n.m.Indexes(); return committed })
+	if err != nil {
+		return err
+	}
 	for {
-		taken, err := onLoop(ctx, n, func() bool {
-			img, release := n.m.SnapshotFor(applied)
-			if img != nil {
-				release()
-			}
-			return img != nil
-		})
-		if taken {
+		_, err := n.awaitSnapshot(ctx, index, func(_ *snapshot.Snapshot, release func()) { release() })
+		if err == nil {
 			return n.cfg.Disk.Snapshots.Prune(1)
 		}
-		if err == nil {
-			err = wait.Sleep(ctx, snapshotPoll)
-		}
-		if err != nil {
+		if !errors.Is(err, ErrDiskFull) {
 			return err
+		}
+	}
+}
+
+// awaitSnapshot returns a snapshot with at least the given index, and has one taken if necessary. The event loop
+// first passes the snapshot to hold, which is responsible for releasing it.
+//
+// awaitSnapshot returns ErrDiskFull if an attempt finds no space, and the state machine's error if two attempts
+// can't save the state. An attempt that began before the call doesn't count, because it has seen an earlier state.
+func (n *Node) awaitSnapshot(
+	ctx context.Context, index uint64, hold func(snap *snapshot.Snapshot, release func()),
+) (*snapshot.Snapshot, error) {
+	seen, err := onLoop(ctx, n, func() uint64 { return n.m.SnapshotAttempts() })
+	if err != nil {
+		return nil, err
+	}
+	type result struct {
+		snap *snapshot.Snapshot
+		err  error
+	}
+	var failedOnce bool
+	poll := func() result {
+		if attempt, err := n.m.SnapshotFailure(); attempt > seen {
+			seen = attempt
+			switch {
+			case diskio.IsFull(err), errors.Is(err, snapshot.ErrNoSpace):
+				return result{err: fmt.Errorf("%w: %w", ErrDiskFull, err)}
+			case member.IsUnsavable(err) && failedOnce:
+				return result{err: err}
+			case member.IsUnsavable(err):
+				failedOnce = true
+			}
+		}
+		snap, release := n.m.RequestSnapshot(index)
+		if snap != nil {
+			hold(snap, release)
+		}
+		return result{snap: snap}
+	}
+	for {
+		r, err := onLoop(ctx, n, poll)
+		if err = cmp.Or(err, r.err); err != nil || r.snap != nil {
+			return r.snap, err
+		}
+		if err := wait.Sleep(ctx, snapshotPoll); err != nil {
+			return nil, err
 		}
 	}
 }

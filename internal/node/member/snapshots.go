@@ -27,6 +27,11 @@ type snapshots struct {
 	retryAt     uint64 // no attempt before this tick
 	loggedBytes int64  // size of the entries logged since the last snapshot
 
+	attempts uint64 // number of attempts that have begun
+	failed   uint64 // number of the attempt that returned err
+	pauseEnd uint64 // no automatic attempt before this tick
+	warnAt   uint64 // a repeated failure is not logged before this tick
+
 	rewrite      rewrite
 	nextTransfer uint64 // SenderDamaged does nothing before this tick
 
@@ -68,6 +73,8 @@ func (m *Member) maintainSnapshots() {
 		m.takeSnapshot()
 	case s.rewrite.after > 0:
 		m.continueRewrite()
+	case IsUnsavable(s.err): // Why reports the error until an attempt succeeds
+		m.takeSnapshot()
 	default:
 		m.checkSize()
 	}
@@ -106,15 +113,42 @@ func (m *Member) overdueBytes() int64 {
 	return s.loggedBytes - interval + interval/int64(n)*int64(offset)
 }
 
-// retryAfter is the time between two attempts to take a snapshot.
-const retryAfter = time.Second
+const (
+	// retryAfter is the minimum time between a failed attempt to take a snapshot and the next one.
+	retryAfter = time.Second
+	// pauseFactor is the ratio of the pause after an attempt to the duration of that attempt, while the state can't
+	// be saved. Such an attempt may cost as much as a snapshot, and block the applier.
+	pauseFactor = 20
+	// warnInterval is the time between two warnings while attempts keep failing.
+	warnInterval = 5 * time.Minute
+)
 
-// takeSnapshot begins to take a snapshot, unless one is being taken.
+// IsUnsavable reports whether a snapshot has failed because of the state machine, rather than the disk.
+func IsUnsavable(err error) bool {
+	return errors.Is(err, statemachine.ErrUnsavable) || errors.Is(err, snapshot.ErrInvalid)
+}
+
+// SnapshotAttempts returns the number of attempts to take a snapshot that have begun.
+func (m *Member) SnapshotAttempts() uint64 { return m.snapshots.attempts }
+
+// SnapshotFailure returns the number and the error of the last finished attempt. The error is nil if it succeeded.
+func (m *Member) SnapshotFailure() (attempt uint64, err error) {
+	return m.snapshots.failed, m.snapshots.err
+}
+
+// RequestSnapshot is like [Member.SnapshotFor], but doesn't wait for the pause between automatic attempts.
+func (m *Member) RequestSnapshot(index uint64) (_ *snapshot.Snapshot, release func()) {
+	m.snapshots.pauseEnd = 0
+	return m.SnapshotFor(index)
+}
+
+// takeSnapshot begins to take a snapshot, unless one is being taken or it is too early for another attempt.
 func (m *Member) takeSnapshot() {
-	if m.snapshots.taking || m.ticks < m.snapshots.retryAt {
+	if m.snapshots.taking || m.ticks < max(m.snapshots.retryAt, m.snapshots.pauseEnd) {
 		return
 	}
 	m.snapshots.taking, m.snapshots.began = true, m.ticks
+	m.snapshots.attempts++
 	var err error
 	m.runtime.Later(func() {
 		if p, ok := m.disk.Machine.(statemachine.Preparer); ok {
@@ -188,7 +222,8 @@ func (m *Member) snapshotDone(err error) {
 		m.snapshots.taking, m.snapshots.retryAt = false, m.ticks+1 // a snapshot that is still needed is requested again
 		return
 	}
-	m.snapshots.taking, m.snapshots.err = false, err
+	previous := m.snapshots.err
+	m.snapshots.taking, m.snapshots.err, m.snapshots.failed = false, err, m.snapshots.attempts
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine
 	}
@@ -197,8 +232,24 @@ func (m *Member) snapshotDone(err error) {
 		return
 	}
 	if err != nil {
-		m.snapshots.retryAt = m.ticks + uint64(retryAfter/m.cfg.Heartbeat)
-		m.runtime.Warn("no snapshot could be taken; trying again", err)
+		m.scheduleRetry(previous)
+	}
+}
+
+// scheduleRetry sets the time of the next attempt after a failed one, and logs the failure. previous is the result
+// of the attempt before.
+func (m *Member) scheduleRetry(previous error) {
+	s := &m.snapshots
+	s.retryAt = m.ticks + m.ticksIn(retryAfter)
+	if IsUnsavable(s.err) {
+		s.retryAt++ // the state machine is promised a whole second, and a part of this tick has passed
+		if IsUnsavable(previous) {
+			s.pauseEnd = m.ticks + pauseFactor*(m.ticks-s.began)
+		}
+	}
+	if previous == nil || IsUnsavable(previous) != IsUnsavable(s.err) || m.ticks >= s.warnAt {
+		s.warnAt = m.ticks + m.ticksIn(warnInterval)
+		m.runtime.Warn("no snapshot could be taken; trying again", s.err)
 	}
 }
 
