@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/event"
@@ -85,6 +86,13 @@ func (n *Node) Ask(ctx context.Context, to cluster.NodeID, question []byte) ([]b
 
 // Status returns what this node knows about itself and the cluster. It never blocks.
 func (n *Node) Status() *cluster.Status { return n.node().Status() }
+
+// LastContact returns when this member last received entries or a heartbeat from a leader, or was the leader itself.
+// It returns the current time on the leader, and the zero time if there was no contact since the start. It never blocks.
+//
+// Use it to refuse local reads on a member that is cut off. It proves nothing about the state: the member may lag,
+// and a leader notices only after one or two election timeouts that it is cut off. See [Node.ReadIndex].
+func (n *Node) LastContact() time.Time { return n.node().LastContact() }
 
 // Traffic returns how much this node has exchanged with each other member, sorted by ID.
 // The counters begin when that member joined or when this node started, whichever is later.

@@ -125,7 +125,7 @@ func (r *Remains) Replay(
 			var commands []statemachine.Entry
 			for _, e := range entries {
 				err := member.EachCommand(e, func(_ wire.RequestID, cmd []byte) {
-					commands = append(commands, statemachine.Entry{Index: e.GetIndex(), Command: cmd})
+					commands = append(commands, statemachine.Entry{Index: e.GetIndex(), Term: e.GetTerm(), Command: cmd})
 				})
 				if err != nil {
 					return fmt.Errorf("entry %d: %w", e.GetIndex(), err)

@@ -191,7 +191,7 @@ func (w *harness) entries(after, through uint64, wanted bool) []statemachine.Ent
 	var out []statemachine.Entry
 	for i := range commands {
 		if at := uint64(firstIndex + i/2); at > after && at <= through {
-			out = append(out, statemachine.Entry{Index: at, Command: w.Command(i), Wanted: wanted})
+			out = append(out, statemachine.Entry{Index: at, Term: 2 + at/10, Command: w.Command(i), Wanted: wanted})
 		}
 	}
 	return out

@@ -17,6 +17,7 @@ var ErrUnsavable = errors.New("the state can't be saved")
 // Entry is one committed command.
 type Entry struct {
 	Index   uint64 // index of the Raft entry that contains the command; several commands may share one
+	Term    uint64 // term of that Raft entry; equal on all members
 	Command []byte // as proposed; must not be modified, nor used after Apply returns
 	Wanted  bool   // a caller on this member waits for the result; must not influence the state
 }

@@ -15,6 +15,7 @@ type live struct {
 	applied   atomic.Uint64
 	committed atomic.Uint64
 	refusals  refusals
+	contact   contact
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced when the view changes

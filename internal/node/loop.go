@@ -34,6 +34,7 @@ func (n *Node) loop() {
 		for _, f := range in.funcs {
 			f()
 		}
+		n.noteContact(in.batches, ticked)
 		n.step(in)
 		if ticked {
 			n.ticked.start()

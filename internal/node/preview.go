@@ -96,7 +96,7 @@ func (n *Node) previewEntries(first uint64, entries []*raftpb.Entry) {
 				c.index = index
 			}
 			if previews && index > p.opened {
-				p.commands = append(p.commands, statemachine.Entry{Index: index, Command: cmd})
+				p.commands = append(p.commands, statemachine.Entry{Index: index, Term: e.GetTerm(), Command: cmd})
 			}
 		})
 	}

@@ -147,7 +147,7 @@ func (a *Applier) add(e *raftpb.Entry) error {
 		if skip {
 			return
 		}
-		a.entries = append(a.entries, statemachine.Entry{Index: e.GetIndex(), Command: cmd, Wanted: w != nil})
+		a.entries = append(a.entries, statemachine.Entry{Index: e.GetIndex(), Term: e.GetTerm(), Command: cmd, Wanted: w != nil})
 		a.waiters = append(a.waiters, w)
 	})
 	if err != nil {

@@ -1,0 +1,44 @@
+package node
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// contact is the time of the last contact with a leader.
+type contact struct {
+	mu sync.Mutex
+	at time.Time
+}
+
+// LastContact returns the time of the last contact with a leader; see muster.Node.LastContact.
+func (n *Node) LastContact() time.Time {
+	c := &n.live.contact
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g := n.Glance(); g.Leader != 0 && g.Leader == g.Self && n.ctx.Err() == nil {
+		c.at = time.Now()
+	}
+	return c.at
+}
+
+// noteContact records a contact if one of the received messages is from a leader that is not known to be deposed. The
+// leader records one at each tick. It is called on the event loop.
+func (n *Node) noteContact(received []inbound, ticked bool) {
+	g := n.Glance()
+	fromLeader := func(m *raftpb.Message) bool {
+		return (m.GetType() == raftpb.MsgApp || m.GetType() == raftpb.MsgHeartbeat) && m.GetTerm() >= g.Term
+	}
+	found := ticked && g.Leader != 0 && g.Leader == g.Self
+	for _, in := range received {
+		found = found || slices.ContainsFunc(in.batch.Raft, fromLeader)
+	}
+	if c := &n.live.contact; found {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.at = time.Now()
+	}
+}
