@@ -40,7 +40,9 @@ var (
 	ErrDiskFull = node.ErrDiskFull
 
 	// ErrInCallback means that the state machine has called a method that would wait for the
-	// state machine, such as Propose. The request did not happen.
+	// state machine, such as Propose. The request did not happen, unless the error is also an
+	// ErrUnknownOutcome: a node notices the first such Propose only when it has blocked the state
+	// machine for a heartbeat interval or two.
 	ErrInCallback = node.ErrInCallback
 
 	// ErrNotMember means that this node is in no cluster yet. Node.Why says what it waits for.

@@ -17,8 +17,10 @@ var (
 			"it takes {time} for a command, with {commands:command} waiting now",
 		"send fewer or cheaper commands, or make the state machine faster")
 	ApplyStalled = reason[func(time time.Duration) Reason](event.CodeApplyStalled,
-		"the state machine of this node has been stalled for {time}: it has not finished a batch of commands",
-		"find out what the state machine waits for: a dump of the program's goroutines shows it. If it waits for its files, "+checkDisk)
+		"the state machine of this node has been stalled for {time}: Apply, or another of its methods, has not returned",
+		"find out what the state machine waits for: a dump of the program's goroutines shows it. Apply must not wait for "+
+			"a lock, a channel or a goroutine that in turn waits for a write or a read of this node. "+
+			"If the state machine waits for its files, "+checkDisk)
 	StateDiffers = reason[func(names, others []string, index uint64) Reason](event.CodeStateDiffers,
 		"the state of {names} differs from that of {others} at index {index}",
 		findNondeterminism+"then replace {names}, one member at a time: stop it, keep a copy of its data directory, and start it under "+

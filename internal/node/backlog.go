@@ -97,6 +97,7 @@ func (n *Node) admit(ctx context.Context) error {
 	if waits, err := n.enqueue(c); !waits {
 		return err
 	}
+	stuck := n.callbacks.alarm.Load().rung
 	for {
 		// The checks become more frequent as the deadline nears, because the estimate can rise at the end of any
 		// batch. A late caller that is not refused holds up the callers behind it, while the state machine idles.
@@ -108,6 +109,11 @@ func (n *Node) admit(ctx context.Context) error {
 		select {
 		case <-c.admitted:
 			return nil
+		case <-stuck:
+			if stuck = nil; !n.callbacks.inApplier() {
+				continue
+			}
+			check = func(*caller) error { return errInApplier }
 		case <-recheck:
 			check = n.refuseIfLate
 		case <-ctx.Done():

@@ -17,6 +17,9 @@ const writeGrace = 250 * time.Millisecond
 // Backup writes a snapshot with everything that was committed before the call to w. It returns
 // the description of the snapshot and the number of bytes written; see muster.Node.Backup.
 func (n *Node) Backup(ctx context.Context, w io.Writer) (meta snapshot.Meta, size int64, err error) {
+	if n.callbacks.inApplier() {
+		return meta, 0, errInApplier
+	}
 	index, err := n.ReadIndex(ctx)
 	if err != nil {
 		return meta, 0, err

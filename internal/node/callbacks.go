@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	goruntime "runtime"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,9 @@ import (
 // The node calls the program's functions on goroutines that it waits for. If such a callback
 // waited for the node in turn, both would hang. No argument tells Close or Propose that the caller
 // is a callback, so the node recognizes its own goroutines by their IDs.
+//
+// That is too slow for each proposal and read. They begin unchecked, and check their goroutine only
+// if they still wait when the applier has been in one batch for a whole tick.
 
 // callbacks identifies the goroutines on which the node may call the program.
 type callbacks struct {
@@ -23,9 +25,54 @@ type callbacks struct {
 	answering  atomic.Int64 // calls of Config.Answer for other members
 	delivering atomic.Bool  // deliverEvents has not returned
 
-	applying     atomic.Bool // the applier is busy; the next two fields are valid
-	applier      uint64      // its goroutine ID
-	applierFrame uintptr     // a return address that is on its stack
+	applier  uint64        // the applier's goroutine ID; valid while applying is true
+	applying atomic.Bool   // the applier is busy
+	batches  atomic.Uint64 // number of batches that the applier has begun
+	atTick   uint64        // batches at the last tick; owned by the event loop
+	alarm    atomic.Pointer[alarm]
+
+	// misused is set when the state machine has made a call that is not allowed. From then on all calls are checked
+	// before they begin. Otherwise each command that Apply proposes could make it propose another.
+	misused atomic.Bool
+}
+
+// alarm wakes the callers that wait for a proposal or a read. One channel serves both of its causes, because each
+// channel that the callers share adds contention.
+type alarm struct {
+	rung <-chan struct{} // closed when the applier is stuck, or the node has ended
+	ring context.CancelFunc
+}
+
+func (n *Node) newAlarm() *alarm {
+	ctx, cancel := context.WithCancel(n.ended)
+	return &alarm{ctx.Done(), cancel}
+}
+
+// checkApplier rings the alarm if the applier is in the same batch as at the last tick.
+func (n *Node) checkApplier() {
+	c := &n.callbacks
+	batches := c.batches.Load()
+	if batches == c.atTick && c.applying.Load() {
+		c.alarm.Swap(n.newAlarm()).ring()
+	}
+	c.atTick = batches
+}
+
+// awaitRequest receives from done. It returns false if ctx or the node ends first, or if the caller
+// turns out to be the state machine.
+func (n *Node) awaitRequest(ctx context.Context, done <-chan struct{}) bool {
+	for wake := n.callbacks.alarm.Load().rung; ; wake = n.ended.Done() {
+		select {
+		case <-done:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-wake:
+			if n.ended.Err() != nil || n.callbacks.inApplier() {
+				return false
+			}
+		}
+	}
 }
 
 // goroutineID returns the ID of the calling goroutine. It takes several microseconds.
@@ -53,24 +100,14 @@ func (n *Node) InCallback() bool {
 	return ok
 }
 
-// setApplier records that the calling function runs the applier until it returns.
-func (c *callbacks) setApplier() {
-	var pc [1]uintptr
-	goruntime.Callers(3, pc[:]) // skips Callers, setApplier and the calling function
-	c.applier, c.applierFrame = goroutineID(), pc[0]
-}
-
-// inApplier reports whether the state machine is the caller. Each request calls it, so the cheap
-// tests come first.
+// inApplier reports whether the state machine is the caller, and records that in c.misused. It is slow
+// while the applier is busy.
 func (c *callbacks) inApplier() bool {
-	if !c.applying.Load() {
+	if !c.applying.Load() || goroutineID() != c.applier {
 		return false
 	}
-	var stack [64]uintptr
-	if depth := goruntime.Callers(0, stack[:]); depth < len(stack) && !slices.Contains(stack[:depth], c.applierFrame) {
-		return false
-	}
-	return goroutineID() == c.applier // the frame is also on the stacks of other nodes' appliers
+	c.misused.Store(true)
+	return true
 }
 
 var errInApplier = fmt.Errorf("%w: the method waits for the state machine, so call it from another goroutine", ErrInCallback)
@@ -80,6 +117,14 @@ var errInApplier = fmt.Errorf("%w: the method waits for the state machine, so ca
 // as soon as it has started.
 func (n *Node) checkCaller(ctx context.Context) error {
 	if n.callbacks.inApplier() {
+		return errInApplier
+	}
+	return n.checkRequest(ctx)
+}
+
+// checkRequest is like checkCaller for the frequent requests, which wait with awaitRequest.
+func (n *Node) checkRequest(ctx context.Context) error {
+	if n.callbacks.misused.Load() && n.callbacks.inApplier() {
 		return errInApplier
 	}
 	if n.live.view.Load().AboutToFound {

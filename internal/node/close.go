@@ -22,7 +22,7 @@ const closeLimits = 30
 const writeLimits = 4
 
 // end waits until the node has to stop. It then closes everything, emits the Stopped event and
-// closes n.done.
+// ends n.ended.
 func (n *Node) end() {
 	<-n.ctx.Done()
 	cause := context.Cause(n.ctx)
@@ -36,7 +36,7 @@ func (n *Node) end() {
 		err = *recorded
 	}
 	n.err.Store(&err)
-	defer close(n.done)
+	defer n.setEnded()
 	if errors.Is(cause, errReplaced) {
 		return
 	}
@@ -132,7 +132,7 @@ func (n *Node) BeginClose() { n.cancel(errClosed) }
 // of an error, Close returns nil; see Err.
 func (n *Node) Close() error {
 	n.BeginClose()
-	<-n.done
+	<-n.Done()
 	if errors.Is(context.Cause(n.ctx), errClosed) {
 		return n.Err()
 	}

@@ -15,6 +15,9 @@ import (
 // Require makes the cluster require a feature; see muster.Node.Require.
 func (n *Node) Require(ctx context.Context, f cluster.Feature) error {
 	for !n.live.view.Load().Membership.Features.Has(f) {
+		if n.callbacks.inApplier() {
+			return errInApplier
+		}
 		// The read index brings the membership up to date, and fails without a quorum.
 		if _, err := n.ReadIndex(ctx); err != nil {
 			return err

@@ -51,6 +51,7 @@ func (n *Node) loop() {
 		if ticked {
 			n.m.AfterTick()
 			n.admitAtTick()
+			n.checkApplier()
 		}
 	}
 }

@@ -108,11 +108,12 @@ type Node struct {
 	tlsWaits     atomic.Pointer[event.Reason]  // why the move to TLS has not ended, or nil
 	expected     atomic.Pointer[wire.Identity] // the ID and the name that expectedName has found last, or nil
 
-	ctx    context.Context // ends when the node has to stop; its cause says why
-	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup        // all goroutines of the node except end
-	done   chan struct{}         // closed when the node has ended; see end
-	err    atomic.Pointer[error] // set before the Stopped event; see Err
+	ctx      context.Context // ends when the node has to stop; its cause says why
+	cancel   context.CancelCauseFunc
+	wg       sync.WaitGroup  // all goroutines of the node except end
+	ended    context.Context // ends when the node has ended; see end
+	setEnded context.CancelFunc
+	err      atomic.Pointer[error] // set before the Stopped event; see Err
 
 	callbacks callbacks
 	loopEnded chan struct{} // closed when the event loop has returned
@@ -123,7 +124,7 @@ func newNode(cfg Config) *Node {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger.With("node", cfg.Self.Name),
 		in: newInbox(), appends: newQueue[member.AppendJob](), applies: newQueue[member.ApplyJob](), events: newQueue[event.Event](),
-		reading: map[uint64]*read{}, done: make(chan struct{}), loopEnded: make(chan struct{}),
+		reading: map[uint64]*read{}, loopEnded: make(chan struct{}),
 	}
 	n.backlog.limit.Store(minLimit)
 	n.hashes.rounds = map[uint64]*round{}
@@ -136,6 +137,8 @@ func newNode(cfg Config) *Node {
 		n.streams.limit = rate.NewLimiter(rate.Limit(cfg.SnapshotRate), int(min(cfg.SnapshotRate, 1<<20)))
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
+	n.ended, n.setEnded = context.WithCancel(context.Background())
+	n.callbacks.alarm.Store(n.newAlarm())
 	n.tr = transport.New(transport.Config{
 		Network:        cfg.Network,
 		Keyring:        cfg.Keyring,
@@ -215,7 +218,7 @@ func stopped(cause error) error {
 func (n *Node) stoppedErr() error { return stopped(context.Cause(n.ctx)) }
 
 // Done returns a channel that is closed when the node has ended.
-func (n *Node) Done() <-chan struct{} { return n.done }
+func (n *Node) Done() <-chan struct{} { return n.ended.Done() }
 
 // Err returns the error that stopped the node, or the error of Close. It is nil while the node
 // runs.

@@ -49,6 +49,9 @@ func (n *Node) Propose(ctx context.Context, cmd []byte) (statemachine.Result, er
 // Commit replicates a command and returns its log index, without waiting for the state machine; see
 // muster.Node.Commit.
 func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
+	if n.callbacks.inApplier() { // the call would not block the applier, so no alarm would reveal it
+		return 0, errInApplier
+	}
 	result, err := n.replicate(ctx, cmd, true)
 	index, _ := result.(uint64)
 	return index, err
@@ -56,7 +59,7 @@ func (n *Node) Commit(ctx context.Context, cmd []byte) (uint64, error) {
 
 // replicate implements Propose, and Commit if early is true.
 func (n *Node) replicate(ctx context.Context, cmd []byte, early bool) (statemachine.Result, error) {
-	if err := n.checkCaller(ctx); err != nil {
+	if err := n.checkRequest(ctx); err != nil {
 		return nil, err
 	}
 	if len(cmd) > n.cfg.MaxCommandBytes {
@@ -137,16 +140,21 @@ func (n *Node) submit(ctx context.Context, p *proposal) (_ statemachine.Result, 
 	}
 	// The event loop, the applier or closeAll finishes the proposal, unless a stalled disk
 	// blocks them.
-	var timeout time.Duration
-	select {
-	case <-p.done:
+	if n.awaitRequest(ctx, p.done) {
 		return p.result, true, p.err
-	case <-n.done:
-	case <-ctx.Done():
+	}
+	var timeout time.Duration
+	if n.ended.Err() == nil {
 		n.call(func() { n.cancelProposal(p) })
 		timeout = n.electionTimeout()
 	}
 	result, err := p.unfinished(timeout)
+	if err != nil && n.callbacks.inApplier() {
+		if errors.Is(err, ErrUnknownOutcome) {
+			return nil, false, fmt.Errorf("%w: %w", err, errInApplier)
+		}
+		return nil, false, errInApplier
+	}
 	return result, false, err
 }
 

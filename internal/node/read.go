@@ -35,7 +35,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 
 // awaitRead implements ReadIndex, and ReadAhead if ahead is true.
 func (n *Node) awaitRead(ctx context.Context, ahead bool) (uint64, error) {
-	if err := n.checkCaller(ctx); err != nil {
+	if err := n.checkRequest(ctx); err != nil {
 		return 0, err
 	}
 	if n.live.view.Load().CutOff {
@@ -49,18 +49,20 @@ func (n *Node) awaitRead(ctx context.Context, ahead bool) (uint64, error) {
 	if !n.in.put(func(in *inputs) { in.reads = append(in.reads, r) }) {
 		return 0, n.stoppedErr()
 	}
-	select {
-	case <-r.done:
+	if n.awaitRequest(ctx, r.done) {
 		index, err := r.index, r.err
 		*r = read{done: r.done}
 		n.spareReads.Put(r)
 		return index, err
-	case <-n.done: // a stalled disk blocks the event loop, which should have finished r
-		return 0, n.stoppedErr()
-	case <-ctx.Done():
-		n.call(func() { n.cancelRead(r) })
-		return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 	}
+	if n.ended.Err() != nil { // a stalled disk blocks the event loop, which should have finished r
+		return 0, n.stoppedErr()
+	}
+	n.call(func() { n.cancelRead(r) })
+	if n.callbacks.inApplier() {
+		return 0, errInApplier
+	}
+	return 0, fmt.Errorf("%w: %w", n.readErr(ctx), ctx.Err())
 }
 
 // read passes reads to the member. It is called on the event loop.

@@ -45,7 +45,7 @@ func (n *Node) restore(img *snapshot.Snapshot) error {
 
 // applier calls the state machine until the node ends.
 func (n *Node) applier(a *member.Applier) {
-	n.callbacks.setApplier()
+	n.callbacks.applier = goroutineID()
 	defer func() {
 		for _, w := range a.Unfinished() {
 			if w != nil {
@@ -62,6 +62,7 @@ func (n *Node) applier(a *member.Applier) {
 			if n.ctx.Err() != nil {
 				return // the next start applies the rest
 			}
+			n.callbacks.batches.Add(1)
 			n.callbacks.applying.Store(true)
 			finished, err := n.applyBatch(a, jobs)
 			n.callbacks.applying.Store(false)

@@ -109,6 +109,9 @@ func TestStateMachineMustNotWaitForItself(t *testing.T) {
 				if n == nil {
 					return nil
 				}
+				if _, err := n.ReadIndex(t.Context()); !errors.Is(err, muster.ErrInCallback) {
+					t.Errorf("the first call in Apply: %v", err)
+				}
 				for name, call := range waitingCalls {
 					if err := call(t.Context(), n); !errors.Is(err, muster.ErrInCallback) {
 						t.Errorf("%s in Apply: %v", name, err)
@@ -124,6 +127,75 @@ func TestStateMachineMustNotWaitForItself(t *testing.T) {
 		propose(t, n1, "second")
 		if got := n1.Journal().Commands(); len(got) != 2 {
 			t.Errorf("applied %v", got)
+		}
+	})
+}
+
+// A node checks its callers more strictly after the first misuse, so each call gets a new node. In Save the node
+// has applied everything, so a read doesn't block there.
+func TestFirstCallOfTheStateMachineReturns(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		for name, call := range waitingCalls {
+			var node atomic.Pointer[muster.Node]
+			opt := counters{}.options(0, func(_ string, c *counter) statemachine.Memory {
+				c.onSave = func(int64) {
+					err := call(within(t, time.Second), node.Load())
+					if !errors.Is(err, muster.ErrInCallback) && name != "ReadIndex" && name != "SupportedVersion" {
+						t.Errorf("%s in Save: %v", name, err)
+					}
+				}
+				return c
+			})
+			opt.Founders, opt.Config = 1, withFeature
+			n1 := startCluster(t, opt).Member("n1")
+			node.Store(n1.Node)
+			if _, err := n1.Backup(t.Context(), io.Discard); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestProposalsOfApplyDoNotMultiply(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		var started atomic.Pointer[mustertest.Cluster]
+		var unknown atomic.Int64
+		c := startCluster(t, mustertest.Options{Machine: func(name string) statemachine.Machine {
+			return &mustertest.Journal{Before: func(_ uint64, entries []statemachine.Entry) error {
+				for range entries {
+					_, err := started.Load().Member(name).Propose(t.Context(), []byte("again"))
+					if !errors.Is(err, muster.ErrInCallback) {
+						return fmt.Errorf("got %w, want ErrInCallback", err)
+					}
+					if errors.Is(err, muster.ErrUnknownOutcome) {
+						unknown.Add(1)
+					}
+				}
+				return nil
+			}}
+		}})
+		started.Store(c)
+		propose(t, c.Member("n1"), "x")
+		time.Sleep(time.Second)
+		if got := int64(countApplied(c.Member("n1"))["again"]); got > 3 || got > unknown.Load() {
+			t.Errorf("%d commands of Apply were applied, and %d had an unknown outcome", got, unknown.Load())
+		}
+	})
+}
+
+func TestBlockedApplyIsNamed(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		opt := counters{}.options(0, func(_ string, c *counter) statemachine.Memory {
+			c.applyTime = 20 * time.Second
+			return c
+		})
+		opt.Founders = 1
+		c := startCluster(t, opt)
+		result := make(chan error, 1)
+		go func() { result <- waitingCalls["Propose"](t.Context(), c.Member("n1").Node) }()
+		c.Until(t.Context(), "Apply is named", func() bool { return allSay(c, event.CodeApplyStalled, "Apply") })
+		if err := <-result; err != nil {
+			t.Errorf("the caller that waited meanwhile: %v", err)
 		}
 	})
 }
@@ -209,6 +281,7 @@ func TestCloseEndsRequestsOfCallbacks(t *testing.T) {
 func TestBlockedCallbackIsNamed(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		release := make(chan struct{})
+		defer synctest.Wait() // the node closes its files after the release
 		defer close(release)
 		c := mustertest.New(t, mustertest.Options{Founders: 1})
 		cfg := c.Config("n1")
