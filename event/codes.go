@@ -199,6 +199,8 @@ const (
 	CodeApplySlow    = "apply_slow"
 	CodeApplyStalled = "apply_stalled"
 	CodeStateDiffers = "state_differs"
+	CodeClockNotUsed = "clock_not_used"
+	CodeTimeAhead    = "time_ahead"
 
 	// Damaged files.
 	CodeDamageRepairing     = "damage_repairing"

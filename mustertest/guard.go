@@ -1,6 +1,10 @@
 package mustertest
 
-import "github.com/musterhq/muster/statemachine"
+import (
+	"time"
+
+	"github.com/musterhq/muster/statemachine"
+)
 
 // guard wraps the state machine of a node with a lock, so that the test can read the state
 // between two calls of the node.
@@ -167,4 +171,11 @@ func (g *guard) Damaged() <-chan error {
 		return v.Damaged()
 	}
 	return nil
+}
+
+func (g *guard) ReplicatedTime() time.Time {
+	if k, ok := g.Machine.(statemachine.Timekeeper); ok {
+		return k.ReplicatedTime()
+	}
+	return time.Time{}
 }

@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // Memory is a state machine that keeps its whole state in memory. Its methods
@@ -47,7 +48,8 @@ type stop struct{ err error }
 // A checkpoint is one file: the bytes that m saved, with an index before and a
 // checksum after them, so that other or incomplete files are recognised.
 //
-// The machine is a [Capturer] if m is a [MemoryCapturer], and a [Hasher] if m is one.
+// The machine is a [Capturer] if m is a [MemoryCapturer], and a [Hasher] if m is one. It passes on the
+// time of a [Timekeeper].
 func InMemory(m Memory) Machine {
 	machine := &inMemory{m: m}
 	hasher, hashes := m.(Hasher)
@@ -115,6 +117,14 @@ func (a *inMemory) Apply(through uint64, entries []Entry) ([]Result, error) {
 	}
 	a.applied = through
 	return results, nil
+}
+
+// ReplicatedTime implements [Timekeeper].
+func (a *inMemory) ReplicatedTime() time.Time {
+	if k, ok := a.m.(Timekeeper); ok {
+		return k.ReplicatedTime()
+	}
+	return time.Time{}
 }
 
 // Durable implements [Machine].

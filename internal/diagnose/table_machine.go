@@ -31,4 +31,17 @@ var (
 	StateDiffersNoMajority = reason[func(names []string, index uint64) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}, and no majority of them agrees",
 		findNondeterminism+"then back up the member whose state you want to keep, and restore the cluster from that backup")
+	ClockOutvoted = reason[func(time, otherTime string) Reason](event.CodeClockNotUsed,
+		"this node's clock shows {time}, which is ahead of the other members; its commands get their time, {other time}",
+		"set the clocks right, for example with NTP")
+	ClockUnchecked = reason[func() Reason](event.CodeClockNotUsed,
+		"this node's clock can't be checked, because too few members respond; its commands don't advance the replicated time",
+		"start the other members, or repair the network")
+	ClockJumped = reason[func(time, otherTime string) Reason](event.CodeClockNotUsed,
+		"this node's clock has jumped to {time}, and no other member confirms that; its commands get the time {other time}",
+		"if the clock is wrong, set it right now; otherwise wait: it is used ten minutes after the jump or the start of the node")
+	TimeAhead = reason[func(time, otherTime string) Reason](event.CodeTimeAhead,
+		"the replicated time, {time}, is ahead of this node's clock, {other time}; it stands still until a clock passes it",
+		"set the clocks of all members right; if the replicated time is still ahead, let the program set it back: "+
+			"with package typed, call Replica.ResetTime")
 )

@@ -12,7 +12,7 @@ import (
 )
 
 // Raft needs no synchronized clocks, but certificates and everybody who compares logs do. So a
-// clock that differs from this node's is reported, and has no other effect.
+// clock that differs from this node's is reported. For the time of commands, see CommandTime.
 const (
 	clockInterval = 5 * time.Second        // time between two comparisons, each with the next peer
 	clockSkew     = 500 * time.Millisecond // smallest difference that is reported
@@ -39,7 +39,7 @@ func (c *clocks) ahead(id cluster.NodeID) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := c.last[id]; time.Since(s.at) < clockExpiry && (s.least > clockSkew || s.most < -clockSkew) {
-		return (s.least + s.most) / 2
+		return s.least/2 + s.most/2 // the sum may overflow
 	}
 	return 0
 }
@@ -54,6 +54,10 @@ func (n *Node) compareClocks() {
 		case <-n.ctx.Done():
 			return
 		case <-ticker.C:
+		}
+		n.watchClock()
+		if n.commandClock.unused.Load() != nil {
+			n.CommandTime(n.ctx) // so that the reason ends without a command
 		}
 		if peers := n.tr.Peers(); len(peers) > 0 {
 			n.compareClock(peers[turn%len(peers)])
@@ -78,5 +82,5 @@ func (n *Node) compareClock(p transport.PeerStatus) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// The peer has rounded its time down to a millisecond.
-	c.last[p.ID] = skew{least: there.Sub(answered), most: there.Sub(asked) + time.Millisecond, at: time.Now()}
+	c.last[p.ID] = skew{least: there.Sub(answered), most: there.Add(time.Millisecond).Sub(asked), at: time.Now()}
 }

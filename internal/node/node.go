@@ -115,8 +115,9 @@ type Node struct {
 	setEnded context.CancelFunc
 	err      atomic.Pointer[error] // set before the Stopped event; see Err
 
-	callbacks callbacks
-	loopEnded chan struct{} // closed when the event loop has returned
+	commandClock commandClock
+	callbacks    callbacks
+	loopEnded    chan struct{} // closed when the event loop has returned
 }
 
 // newNode returns a node that has no member yet, and no goroutines.
@@ -186,6 +187,7 @@ func Start(cfg Config) (*Node, error) {
 	if _, ok := a.Machine.(statemachine.Hasher); ok && cfg.HashInterval > 0 {
 		n.spawn(n.compareStates)
 	}
+	n.watchClock()
 	n.spawn(n.compareClocks)
 	if cfg.Keyring != nil {
 		n.spawn(n.followKeyring)

@@ -78,7 +78,7 @@ type Hello struct {
 
 	Generation uint64         `json:"generation,omitempty"`  // how often the cluster was re-formed
 	ReformedBy cluster.NodeID `json:"reformed_by,omitempty"` // the member around which it was re-formed last
-	Now        int64          `json:"now,omitempty"`         // the sender's time in Unix milliseconds; for diagnosis only
+	Now        int64          `json:"now,omitempty"`         // the sender's time in Unix milliseconds
 	// Pin is the ID of the sender's former cluster, if the sender has lost its data
 	// directory. The ID comes from the pin file, which is kept outside that directory.
 	Pin   cluster.ClusterID `json:"pin,omitzero"`
