@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/cluster"
+	"github.com/musterhq/muster/internal/clock"
 	"github.com/musterhq/muster/internal/storage/datadir"
 	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/storage/recovery"
@@ -133,13 +134,20 @@ type ForceNewOptions struct {
 //
 // Data that only other members have is lost. So choose the remaining member whose [Inspection]
 // compares highest ([Inspection.Compare]). Make sure that the other members don't run: if they
-// are a majority, they continue as a second cluster.
+// are a majority, they continue as a second cluster. The term jumps above theirs; see [Node.Lead].
 //
 // The result is durable when ForceNew returns. After an error or a crash, call it again to finish
 // what it began. Errors: ErrData, ErrDisk.
 func ForceNew(dir string, opt ForceNewOptions) (Reformation, error) {
-	out, err := recovery.ForceNew(dir, recovery.Options{Cluster: opt.Cluster, Outdated: opt.Outdated})
+	out, err := recovery.ForceNew(dir, recovery.Options{Cluster: opt.Cluster, Outdated: opt.Outdated, Now: recoveryTime(nil)})
 	return Reformation{Inspection(out.Report), out.Kept, out.Unknown, out.Lost, out.Before, out.LostEnd}, classify(err)
+}
+
+// recoveryTime returns the time from which a restored or re-formed cluster derives its first term. It first lets some
+// time pass, because a virtual clock may have stood still during all elections since the previous recovery.
+func recoveryTime(c clock.Clock) time.Time {
+	time.Sleep(time.Millisecond)
+	return c.Now()
 }
 
 // LastStart returns the time at which the node in dir was last started, or was restored if it has not

@@ -47,7 +47,7 @@ type RestoreOptions struct {
 //
 // A restored node doesn't serve while a peer holds another backup or is in the old cluster;
 // [Node.Why] explains that. The new cluster has a new ID, so that members of the old one are
-// refused.
+// refused. Its terms are above those of the old one; see [Node.Lead].
 //
 // For a backup that [Node.Backup] has written, use [RestoreFrom].
 //

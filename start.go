@@ -43,6 +43,7 @@ const Version = "0.4.0"
 // waits for. It may get a new ID. See docs/recovery.md.
 //
 // Start opens the state machine, and Close closes it. After an error, everything is closed again.
+// If the machine refuses the stored snapshot, Start returns the machine's error and keeps the snapshot and the log.
 // Errors: ErrConfig, ErrData, ErrNeedsRepair, ErrRolledBack, ErrDisk, ErrRemoved, and those of the network.
 func Start(ctx context.Context, cfg Config, machine statemachine.Machine) (*Node, error) {
 	fs := fsys.FromContext(ctx)
@@ -142,6 +143,9 @@ func (s *starting) start() (*Node, error) {
 		}
 	}
 	nc := s.nodeConfig()
+	if nc.Started = s.clock.Now(); s.state.Restored != nil {
+		nc.Started = recoveryTime(s.clock)
+	}
 	s.secure(&nc)
 	if nc.Keyring, err = s.openKeyring(); err != nil {
 		return nil, err

@@ -311,6 +311,9 @@ func (d *Disk) tryOpenMachine() error {
 	if err != nil {
 		return fmt.Errorf("open state machine: %w", err)
 	}
+	if d.state.DropsBackup() {
+		opened = 0
+	}
 	d.Machine, d.Opened = d.opt.Machine, opened
 	return nil
 }

@@ -293,3 +293,67 @@ func TestBackupFailsOnAFullDisk(t *testing.T) {
 		}
 	})
 }
+
+var errOtherTypes = errors.New("the snapshot has other types")
+
+// refusingJournal is a later version of a program, which can't load the snapshots of the earlier one.
+type refusingJournal struct{ *mustertest.Journal }
+
+func (refusingJournal) Open(string) (uint64, error)  { return 0, nil }
+func (refusingJournal) Restore(string, uint64) error { return errOtherTypes }
+func (refusingJournal) Close() error                 { return nil }
+
+func TestRefusedSnapshotFailsStartAndLosesNothing(t *testing.T) {
+	for _, founders := range []int{1, 3} {
+		subtestInVirtualTime(t, fmt.Sprint(founders, " founders"), func(t *testing.T) {
+			tryUpgrade := func(c *mustertest.Cluster, want ...string) {
+				for _, name := range slices.Repeat(c.Founders(), 4) { // as a supervisor would
+					cfg := c.Config(name)
+					cfg.AppVersion = 2
+					n, err := muster.Start(t.Context(), cfg, refusingJournal{new(mustertest.Journal)})
+					if err == nil {
+						n.Close()
+					}
+					if !errors.Is(err, errOtherTypes) {
+						t.Fatalf("start %s: got %v, want the error of the machine", name, err)
+					}
+				}
+				c.Start()
+				c.Ready(t.Context())
+				checkAppliedOnce(t, c, want...)
+			}
+			opt := mustertest.Options{Founders: founders}
+			c := startCluster(t, opt)
+			propose(t, c.Member("n1"), "in the snapshot")
+			var backup []byte
+			for _, name := range c.Founders() {
+				backup, _ = backUp(t, c.Member(name))
+			}
+			propose(t, c.Member("n1"), "in the log")
+			c.Stop(t.Context())
+			tryUpgrade(c, "in the snapshot", "in the log")
+			tryUpgrade(restoreFrom(t, opt, backup, c.Founders()...), "in the snapshot")
+		})
+	}
+}
+
+// A restored node loads its backup at the start. If it then joins a running cluster, its state machine is ahead of its
+// empty log, which must not be taken for damage.
+func TestRestoredNodeRestartsWhileItJoins(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		ctx, faults := t.Context(), saveFaults{duration: 10 * time.Second}
+		backup, _ := backUp(t, startCluster(t, mustertest.Options{Founders: 1}).Member("n1"))
+		c := restoreFrom(t, faults.options(t, 1), backup, "n1", "n2")
+		c.Start()
+		propose(t, c.Leader(ctx), "x")
+		faults.left.Store(1) // delays the first snapshot of n2
+		c.Start("n2")
+		c.Until(ctx, "n2 has joined", func() bool { return c.Member("n2").Status().Leader != 0 })
+		before := id(c.Member("n2"))
+		c.Restart("n2")
+		c.Ready(ctx)
+		if m := c.Member("n2"); id(m) != before || m.Machine.(unsavableJournal).Count("x") != 1 {
+			t.Errorf("n2 has a new ID, or lacks the command:\n%s", c.Describe())
+		}
+	})
+}

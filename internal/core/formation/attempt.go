@@ -253,7 +253,7 @@ func (f *Formation) chooseGenesis() ([]byte, bool) {
 		return f.cfg.Alone, true
 	}
 	g := wire.Genesis{
-		Protocol: wire.GenesisProtocol, Cluster: f.cfg.Cluster,
+		Protocol: wire.GenesisProtocol, Cluster: f.cfg.Cluster, Term: f.cfg.Term,
 		Founders: identities(t.founders), Seeds: f.staticSeeds(), Nonce: f.cfg.Nonce, Instead: instead,
 	}
 	return g.Encode(), true

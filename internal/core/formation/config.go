@@ -70,6 +70,8 @@ type Config struct {
 	ListenTicks int
 	// Nonce is 16 random bytes that the caller draws at each start.
 	Nonce []byte
+	// Term is the value that this node proposes for [wire.Genesis.Term].
+	Term uint64
 	// TickMillis is the length of a tick in milliseconds; 0 means 100. It is used only to
 	// print durations in diagnostic messages.
 	TickMillis int

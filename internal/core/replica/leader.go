@@ -87,9 +87,15 @@ func (r *Replica) LeadsUpToDate() bool { return r.termStart > 0 && r.applied >= 
 // is the only voter, or the first founder of a cluster with an empty log. There can be no
 // leader to disturb then.
 func (r *Replica) CampaignAtStart() {
+	if len(r.membership.Voters()) == 1 || r.last == r.applied && r.basic.GetTerm() <= 1 {
+		r.CampaignAsFounder()
+	}
+}
+
+// CampaignAsFounder starts an election if this member is the first voter. The caller knows that there is no leader.
+func (r *Replica) CampaignAsFounder() {
 	voters := r.membership.Voters()
-	first := len(voters) > 0 && voters[0] == r.cfg.Self.ID
-	if first && !r.terms.halted && !r.joint() && (len(voters) == 1 || r.last == r.applied && r.basic.GetTerm() <= 1) {
+	if len(voters) > 0 && voters[0] == r.cfg.Self.ID && !r.terms.halted && !r.joint() {
 		_ = r.raft.Campaign() // after an error this member campaigns after the election timeout
 	}
 }

@@ -27,6 +27,9 @@ type Config struct {
 	Version string   // version of the program, shown to peers
 	Tokens  [][]byte // peers must prove that they have one of them, and this node proves the first; may be empty
 
+	// Started is the wall time of this start. A restored node derives its first term from it.
+	Started time.Time
+
 	// ConfiguredCluster is set if the node keeps the name of its cluster. It is the name from the
 	// configuration, which Cluster may have replaced.
 	ConfiguredCluster string
@@ -105,6 +108,9 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 	if err := m.state.ended(); err != nil {
 		return nil, err
 	}
+	if err := m.loadBackup(); err != nil {
+		return nil, err
+	}
 	if m.state.Stage == wire.InCluster {
 		if err := m.becomeMember(); err != nil {
 			return nil, err
@@ -113,7 +119,7 @@ func New(cfg Config, runtime Runtime) (*Member, error) {
 		m.formation = formation.New(formation.Config{
 			Self: cfg.Self, Cluster: cfg.Cluster, Mode: m.cfg.Mode, Seeds: m.cfg.Seeds, Alone: m.state.provisionalGenesis(),
 			Expect: cfg.Expect, Pin: m.pin.ClusterID, PinPath: m.pinPath(), Nonce: cfg.Nonce, TickMillis: int(cfg.Heartbeat.Milliseconds()),
-			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat),
+			ListenTicks: int((cfg.ListenFor + cfg.Heartbeat - 1) / cfg.Heartbeat), Term: m.restoredTerm(),
 		}, m.state.Durable)
 	}
 	m.publish()

@@ -3,6 +3,7 @@ package member
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -83,16 +84,16 @@ func Recover(self wire.Identity, log *raftlog.Log, images *snapshot.Store, docs 
 }
 
 // Reform makes the member with the given ID the only member of its cluster, to recover
-// from a lost quorum. The result is durable on return.
-func (r *Recovered) Reform(self cluster.NodeID, log *raftlog.Log, docs StateStore) error {
-	if err := r.DecideReform(self, docs); err != nil {
+// from a lost quorum. The new term is derived from now. The result is durable on return.
+func (r *Recovered) Reform(self cluster.NodeID, now time.Time, log *raftlog.Log, docs StateStore) error {
+	if err := r.DecideReform(self, now, docs); err != nil {
 		return err
 	}
 	return finishReform(log, r.State.Reform)
 }
 
 // DecideReform is like Reform, but leaves the log entry to the member's next start.
-func (r *Recovered) DecideReform(self cluster.NodeID, docs StateStore) error {
+func (r *Recovered) DecideReform(self cluster.NodeID, now time.Time, docs StateStore) error {
 	m := r.Replayed.Membership
 	only, ok := m.Member(self)
 	if !ok {
@@ -104,7 +105,11 @@ func (r *Recovered) DecideReform(self cluster.NodeID, docs StateStore) error {
 	// votes or entries that this disk has lost.
 	next.Outdated, next.Newer, next.RolledBack, next.Restored = "", 0, "", nil
 	next.Diverged = nil
-	term := max(r.Term, r.Doubt.Term) + 1 // an entry of this term ends the doubt
+	known := max(r.Term, r.Doubt.Term) // an entry of a higher term ends the doubt
+	if r.State.Restored != nil {
+		known = max(known, r.State.Restored.Term)
+	}
+	term := recoveryTerm(known, now)
 	next.Reform = &Reform{Only: only, Index: r.Last + 1, Term: term, Generation: next.Generation, Unknown: r.Last - r.Commit}
 	if err := docs.SaveState(next); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/internal/core/formation"
 	"github.com/musterhq/muster/internal/network/wire"
+	"github.com/musterhq/muster/internal/storage/raftlog"
 	"github.com/musterhq/muster/internal/storage/snapshot"
 )
 
@@ -20,6 +21,7 @@ import (
 type Restored struct {
 	Genesis []byte   `json:"genesis"`         // of the provisional cluster
 	Seeds   []string `json:"seeds,omitempty"` // used if the node is started without seeds or discovery
+	Term    uint64   `json:"term,omitempty"`  // of the backup's last entry; 0 if unknown. Earlier releases ignore it.
 }
 
 // BackupID returns the value of [formation.Durable.Backup] for a restored snapshot. source
@@ -58,6 +60,21 @@ func (m *Member) loadRestored() error {
 		return fmt.Errorf("%w: the restored snapshot is gone; delete the directory and restore it again", ErrCorrupt)
 	}
 	return nil
+}
+
+// loadBackup gives the snapshot of a restored node to the state machine. A program that can't load the snapshot thus
+// fails at its start, before it has promised anything to other nodes.
+func (m *Member) loadBackup() error {
+	if m.state.Restored == nil || m.state.DropsBackup() {
+		return nil
+	}
+	return m.loadSnapshot(m.disk.Snapshots.Newest())
+}
+
+// DropsBackup reports whether this is a restored node that has joined a running cluster, and still waits for its
+// first snapshot. The state machine may hold the backup until then, but counts as empty.
+func (s *State) DropsBackup() bool {
+	return s.Backup != "" && s.Stage == wire.InCluster && !s.Founded && !s.Begun
 }
 
 // recognizeEarlierRestore sets State.Restored if an earlier release has restored the
@@ -103,11 +120,12 @@ func (m *Member) finishRestore() error {
 	next.Restored, next.Begun = nil, next.Founded
 	if next.Founded {
 		next.RestoreSeeds = m.cfg.Seeds
+		next.ApprovalByDefault = next.ApprovalByDefault || m.cfg.Confidential != nil // the cluster is new
 	}
 	return m.store(next)
 }
 
-// recordFounders makes the founders the voters of the restored snapshot.
+// recordFounders makes the founders the voters of the restored snapshot, and sets the first term.
 func (m *Member) recordFounders() error {
 	meta, err := GenesisMeta(m.state.Genesis, m.state.ClusterID)
 	if err != nil {
@@ -115,7 +133,16 @@ func (m *Member) recordFounders() error {
 	}
 	snap := m.disk.Snapshots.Newest()
 	meta.Membership.Features = snap.Membership.Features
-	return m.disk.Snapshots.SetMembers(snap, meta.ConfState, meta.Membership)
+	if err := m.disk.Snapshots.SetMembers(snap, meta.ConfState, meta.Membership); err != nil {
+		return err
+	}
+	g, err := wire.DecodeGenesis(m.state.Genesis)
+	if err != nil {
+		return err
+	}
+	// The snapshot keeps its term, which must be equal on all founders, whichever release they run.
+	hs := hardState(m.foundingTerm(g.Term), snap.Index)
+	return m.disk.Log.Append([]raftlog.Batch{{HardState: hs, Sync: true}})
 }
 
 // dropRestored empties the log and deletes the restored snapshot, so that the node starts like

@@ -15,6 +15,10 @@ import (
 // becomeMember starts Raft from what is on disk. It runs when a member starts, and when a
 // node has founded or joined its cluster.
 func (m *Member) becomeMember() error {
+	restored := m.state.Restored != nil
+	if m.state.DropsBackup() {
+		m.disk.Opened = 0
+	}
 	if err := m.finishRestore(); err != nil {
 		return err
 	}
@@ -29,7 +33,11 @@ func (m *Member) becomeMember() error {
 	if err := m.startReplica(); err != nil {
 		return err
 	}
-	m.rep.CampaignAtStart()
+	if restored {
+		m.rep.CampaignAsFounder()
+	} else {
+		m.rep.CampaignAtStart()
+	}
 	return nil
 }
 
@@ -63,13 +71,21 @@ func (m *Member) finishInstall(img *snapshot.Snapshot) error {
 	if err := fitLog(m.disk.Log, img); err != nil {
 		return err
 	}
+	if err := m.loadSnapshot(img); err != nil {
+		return err
+	}
+	return m.saveBegun()
+}
+
+// loadSnapshot restores the state machine from img if it is behind img. The applier must be idle.
+func (m *Member) loadSnapshot(img *snapshot.Snapshot) error {
 	if m.disk.Opened < img.Index && img.Index > GenesisIndex {
 		if err := m.disk.Machine.Restore(img.Dir(), img.Index); err != nil {
 			return fmt.Errorf("state machine: restore the snapshot at index %d: %w", img.Index, err)
 		}
 		m.disk.Opened = img.Index
 	}
-	return m.saveBegun()
+	return nil
 }
 
 // fitLog resets the log to begin after the snapshot, if the log ends before the snapshot's

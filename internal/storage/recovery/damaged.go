@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/internal/core/replica"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -79,7 +80,7 @@ func firstLine(err error) string {
 }
 
 // reformDamaged stores the decision to re-form the cluster in a damaged directory.
-func (p *stopped) reformDamaged() error {
+func (p *stopped) reformDamaged(now time.Time) error {
 	if p.stateErr != nil {
 		journal, err := damage.Open(p.dir)
 		if err == nil {
@@ -92,5 +93,5 @@ func (p *stopped) reformDamaged() error {
 			return err
 		}
 	}
-	return p.held.DecideReform(p.self.NodeID, p.dir)
+	return p.held.DecideReform(p.self.NodeID, now, p.dir)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/musterhq/muster/cluster"
 	"github.com/musterhq/muster/internal/network/wire"
@@ -31,6 +32,8 @@ type Options struct {
 	// cluster. The cluster created by the earlier call is then abandoned, with all its later
 	// writes. It also allows a member whose disk was put back to an older state.
 	Outdated bool
+	// Now is the wall time, from which ForceNew derives the new term. It is zero if unknown.
+	Now time.Time
 }
 
 // Report is the result of [Inspect]. It is converted to muster.Inspection, which documents the fields.
@@ -284,7 +287,7 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 	}
 	out := Outcome{Before: p.held.Reformed() && r.Outdated == "", LostEnd: r.LogInDoubt}
 	if !out.Before {
-		if err := p.reform(); err != nil {
+		if err := p.reform(opt.Now); err != nil {
 			return Outcome{Report: r}, err
 		}
 	}
@@ -303,9 +306,9 @@ func (p *stopped) forceNew(opt Options) (Outcome, error) {
 }
 
 // reform makes the member the only one of its cluster.
-func (p *stopped) reform() error {
+func (p *stopped) reform(now time.Time) error {
 	if p.cause != nil {
-		return p.reformDamaged()
+		return p.reformDamaged(now)
 	}
-	return p.held.Reform(p.self.NodeID, p.log, p.dir)
+	return p.held.Reform(p.self.NodeID, now, p.log, p.dir)
 }

@@ -173,7 +173,7 @@ func TestForceNew(t *testing.T) {
 			if out.Before || out.Kept != last || out.Unknown != last-2 || len(out.Lost) != c.lost {
 				t.Fatalf("outcome %+v", out)
 			}
-			if out.Generation != 1 || out.Term != 3 || out.LastIndex != last+1 || out.Committed != last+1 || out.Joint ||
+			if out.Generation != 1 || out.Term != 1_000_002 || out.LastIndex != last+1 || out.Committed != last+1 || out.Joint ||
 				len(out.Members) != 1 || out.Role() != cluster.Voter || out.ID != all[0].ID {
 				t.Fatalf("after: %+v", out.Report)
 			}

@@ -27,6 +27,7 @@ type RestoreOptions struct {
 	Seeds   []string // see [member.Restored]
 
 	Features cluster.Features // that the new cluster requires
+	Term     uint64           // see [member.Restored]
 }
 
 // Restored is the result of [Restore]. It is converted to muster.Restoration, which documents the fields.
@@ -69,7 +70,7 @@ func Restore(dir string, opt RestoreOptions, write func(dir string) (index uint6
 			Durable: formation.Durable{
 				Stage: wire.InCluster, Genesis: raw, ClusterID: out.ClusterID, Founded: true, Backup: out.Backup,
 			},
-			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds},
+			Restored: &member.Restored{Genesis: raw, Seeds: opt.Seeds, Term: opt.Term},
 			Begun:    true,
 			Features: opt.Features,
 		})
@@ -88,11 +89,15 @@ func RestoreFrom(dir string, opt RestoreOptions, r io.Reader) (Restored, error) 
 	if b.Index <= member.GenesisIndex || b.Index > maxRestoredIndex {
 		return Restored{}, fmt.Errorf("%w: it has the index %d", snapshot.ErrBadBackup, b.Index)
 	}
+	if b.Term > maxRestoredIndex {
+		return Restored{}, fmt.Errorf("%w: it has the term %d", snapshot.ErrBadBackup, b.Term)
+	}
+	opt.Term = b.Term
 	opt.Cluster, opt.Features = cmp.Or(opt.Cluster, b.Membership.Cluster), b.Membership.Features
 	return Restore(dir, opt, func(files string) (uint64, error) { return b.Index, b.Extract(cmp.Or(opt.FS, fsys.OS), files) })
 }
 
-// maxRestoredIndex is the highest index of a backup. It leaves room for the log that follows.
+// maxRestoredIndex is the highest index or term of a backup. It leaves room for the log that follows.
 const maxRestoredIndex = 1 << 62
 
 // found writes the first snapshot and the log of a new cluster, and returns the

@@ -1,0 +1,50 @@
+package member
+
+import "time"
+
+// Programs fence their writes to other systems with the term, so a cluster that is restored or re-formed must begin
+// above every term of its predecessors. No file knows those terms: there were elections after the backup, and the
+// same backup may have been restored before. Only the clock orders such clusters. So a recovered cluster takes its
+// term from the clock, in microseconds. Elections raise the term far more slowly than that, so the clock is ahead of
+// all terms again at the next recovery.
+
+const (
+	// maxClockTerm is the highest term that is taken from a clock, which is then in the year 2112. JavaScript and
+	// Prometheus represent numbers exactly up to twice this value.
+	maxClockTerm = 1 << 52
+	// unseenTerms is the number of terms that are skipped at least if the clock is of no use.
+	unseenTerms = 1_000_000
+	// termSkew is the number of terms by which the clocks of two founders may differ and still count as equal.
+	termSkew = uint64(time.Minute / time.Microsecond)
+)
+
+// recoveryTerm returns the first term of a cluster that is recovered at the given time, from data whose highest term
+// is known.
+func recoveryTerm(known uint64, now time.Time) uint64 {
+	if now.Unix() < 0 || now.After(time.UnixMicro(maxClockTerm)) {
+		return known + unseenTerms
+	}
+	if term := uint64(now.UnixMicro()); term > max(known, unseenTerms) {
+		return term
+	}
+	// This clock is behind, or that of an earlier recovery was ahead. The result still rises with the time, for the
+	// case that the same data is recovered again.
+	return known + unseenTerms + uint64(now.UnixMilli())
+}
+
+// restoredTerm returns the first term that a restored node proposes for its cluster. It returns 0 for other nodes.
+func (m *Member) restoredTerm() uint64 {
+	if m.state.Restored == nil {
+		return 0
+	}
+	return recoveryTerm(m.state.Restored.Term, m.cfg.Started)
+}
+
+// foundingTerm returns the term in which a restored founder begins. proposed is the term in the genesis record.
+// The founder prefers that term, because with a higher one it would depose the first leader.
+func (m *Member) foundingTerm(proposed uint64) uint64 {
+	if own := m.restoredTerm(); proposed <= m.state.Restored.Term || proposed+termSkew < own {
+		return own // the proposer runs an earlier release, or its clock is behind
+	}
+	return proposed
+}
