@@ -15,6 +15,9 @@
 // Options.Start runs the program's service on each member, and [Cluster.Agree]
 // compares the states of the members.
 //
+// To test an upgrade, save the state of one version with [Cluster.SaveSnapshot],
+// and give it to the next with [LoadSnapshot] or [Cluster.RestoreSnapshot].
+//
 // The members are real nodes of package muster, with their goroutines, timeouts
 // and files (in t.TempDir). Only the network is in memory. In a
 // [testing/synctest] bubble time is virtual: a test can wait for an hour

@@ -44,7 +44,7 @@ var allowed = map[string]string{
 	"typed":                small + public,
 	"metrics":              small + public,
 	"sharedport":           small + public,
-	"mustertest":           small + public + "internal/network/transport",
+	"mustertest":           small + public + "internal/network/transport internal/storage/fsys internal/storage/snapshot",
 	"examples":             public,
 	"internal/testkit":     public + "kv server internal",
 	"cmd/mustersim":        "internal/testkit/sim",
