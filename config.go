@@ -115,7 +115,7 @@ type Config struct {
 	// HashInterval is the time between two comparisons of the members' states, if the state
 	// machine is a [statemachine.Hasher]. Default 10 seconds, or 100 times as long as a hash
 	// takes if that is more; negative: no comparison. While nothing is written, the interval is
-	// 30 times as long.
+	// 30 times as long. A negative value also turns off the check of a replayed log.
 	HashInterval time.Duration
 
 	// SnapshotLogBytes is the size of the log after which a snapshot is taken and the older log is deleted. Default

@@ -67,6 +67,7 @@ var (
 	// ErrData means that the data directory can't be used. It is in use, belongs to another node
 	// or program, is damaged or incomplete, or requires a feature that this program lacks; or the
 	// error is also an ErrRolledBack or an ErrOldGeneration. The directory was not changed.
+	// A node also stops with ErrData if a changed program replays the log to another state.
 	ErrData = errors.New("data directory refused")
 
 	// ErrNeedsRepair means that the node has found damage that it can't repair while it runs, and
@@ -138,7 +139,7 @@ func classify(err error) error {
 	case err == nil, is(ErrRemoved, ErrData, ErrDisk):
 		return err
 	case errors.As(err, &corrupt), is(member.ErrCorrupt, snapshot.ErrDamaged, snapshot.ErrInvalid,
-		statemachine.ErrDamaged, damage.ErrRecurring,
+		statemachine.ErrDamaged, damage.ErrRecurring, node.ErrReplayDiffers,
 		datadir.ErrInUse, datadir.ErrForeign, datadir.ErrOtherNode, datadir.ErrDamaged, datadir.ErrAssembling, datadir.ErrOccupied,
 		ErrRolledBack, ErrOldGeneration, recovery.ErrUnfit, member.ErrPin, member.ErrUnsupported):
 		return fmt.Errorf("%w: %w", ErrData, err)
@@ -171,6 +172,8 @@ func whyStopped(err error, name string) event.Reason {
 		return diagnose.DiskFailed(err.Error())
 	case errors.Is(err, ErrNeedsRepair):
 		return diagnose.DataDamagedRepairable(err.Error())
+	case errors.Is(err, node.ErrReplayDiffers):
+		return diagnose.ReplayDiffersStopped(err.Error())
 	case errors.Is(err, ErrData):
 		return diagnose.DataDamaged(err.Error())
 	}

@@ -196,11 +196,12 @@ const (
 	CodeDiskFull            = "disk_full"
 
 	// The state machine.
-	CodeApplySlow    = "apply_slow"
-	CodeApplyStalled = "apply_stalled"
-	CodeStateDiffers = "state_differs"
-	CodeClockNotUsed = "clock_not_used"
-	CodeTimeAhead    = "time_ahead"
+	CodeApplySlow     = "apply_slow"
+	CodeApplyStalled  = "apply_stalled"
+	CodeStateDiffers  = "state_differs"
+	CodeReplayDiffers = "replay_differs"
+	CodeClockNotUsed  = "clock_not_used"
+	CodeTimeAhead     = "time_ahead"
 
 	// Damaged files.
 	CodeDamageRepairing     = "damage_repairing"

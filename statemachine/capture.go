@@ -45,6 +45,9 @@ type Saver interface {
 // Hasher is implemented by a [Machine] or a [Memory] whose state the members should compare.
 // All members hash their state at the same log index, and Node.Why names a member whose hash
 // differs. Members that support different features or application versions are not compared.
+//
+// A member also hashes its state when it is closed. It saves its last hashes, and compares them
+// when it replays its log, to notice an Apply that has changed without a new application version.
 type Hasher interface {
 	// Hash returns a hash of the state as of the last Apply. Equal states must have equal hashes,
 	// whether they were built by Apply or restored from a snapshot.

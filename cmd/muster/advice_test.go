@@ -287,6 +287,8 @@ var followedElsewhere = map[string]string{
 	"test/scenario TestClocksWhileMembersAreDown":                    "ClockUnchecked",
 	"test/scenario TestOnlyMemberDelaysAJump":                        "ClockJumped",
 	"test/scenario TestTimeOfAllClocksIsUsed":                        "TimeAhead",
+	"test/scenario TestChangedApplyIsRefused":                        "ReplayDiffersStopped",
+	"test/scenario TestOnlyAChangedProgramIsRefused":                 "ReplayDiffers",
 	"test/scenario TestRequiredFeature":                              "RefusedFeature",
 	"cmd/muster TestMigrationAdvice":                                 "Migrating MigratingCopying MigrationAborted MigrationDiffers",
 	"cmd/muster TestAdviceAboutTheStateMachine":                      "ApplyStalled Stopped",

@@ -31,6 +31,13 @@ var (
 	StateDiffersNoMajority = reason[func(names []string, index uint64) Reason](event.CodeStateDiffers,
 		"the states of {names} differ at index {index}, and no majority of them agrees",
 		findNondeterminism+"then back up the member whose state you want to keep, and restore the cluster from that backup")
+	ReplayDiffers = reason[func(index uint64) Reason](event.CodeReplayDiffers,
+		"this node has replayed its log, and its state at index {index} has another hash than before the start, so "+
+			"acknowledged results may have changed",
+		"if Apply or a setting that it uses has changed, undo that now; if Hash differs between processes, fix it; otherwise "+
+			findNondeterminism+"then restart the node")
+	ReplayDiffersStopped = reason[func(err string) Reason](event.CodeReplayDiffers, stopped,
+		"start the previous program, or follow the other advice in the error; the log and the snapshots are intact")
 	ClockOutvoted = reason[func(time, otherTime string) Reason](event.CodeClockNotUsed,
 		"this node's clock shows {time}, which is ahead of the other members; its commands get their time, {other time}",
 		"set the clocks right, for example with NTP")

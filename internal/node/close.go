@@ -110,6 +110,10 @@ func (n *Node) closeAll(cause error) error {
 	}
 	disk := n.cfg.Disk
 	errs := []error{disk.Machine.Close()}
+	if n.replay.refused {
+		errs = append(errs, n.discardReplayed())
+	}
+	n.saveHashes()
 	n.writing.start()
 	if hs := n.m.UnsavedHardState(); hs != nil && errors.Is(cause, errClosed) {
 		errs = append(errs, disk.Log.Append([]raftlog.Batch{{HardState: hs}}))
@@ -125,7 +129,12 @@ func (n *Node) closeAll(cause error) error {
 }
 
 // BeginClose stops the node like Close, but doesn't wait.
-func (n *Node) BeginClose() { n.cancel(errClosed) }
+func (n *Node) BeginClose() {
+	if n.callbacks.inApplier() {
+		n.replay.closedByMachine = true
+	}
+	n.cancel(errClosed)
+}
 
 // Close stops the node. It returns when all goroutines have ended and all files are synced and
 // closed, or with ErrStalled if the disk has stalled. If the node has already stopped because
@@ -133,7 +142,7 @@ func (n *Node) BeginClose() { n.cancel(errClosed) }
 func (n *Node) Close() error {
 	n.BeginClose()
 	<-n.Done()
-	if errors.Is(context.Cause(n.ctx), errClosed) {
+	if n.closed() {
 		return n.Err()
 	}
 	return nil

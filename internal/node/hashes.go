@@ -84,16 +84,18 @@ func (h *hashes) noteHashPoints(entries []*raftpb.Entry) {
 // hashState hashes the state, which is at a hash point. It is called by the applier.
 func (n *Node) hashState(index uint64) error {
 	machine, ok := n.cfg.Disk.Machine.(statemachine.Hasher)
-	if !ok || n.cfg.HashInterval <= 0 || index < n.hashes.newest.Load() {
+	if !ok || n.cfg.HashInterval <= 0 || n.replay.closedByMachine || index < n.hashes.newest.Load() {
 		return nil // a member that is catching up takes part only in the last round
 	}
 	capturer, ok := machine.(statemachine.Capturer)
 	if !ok || n.hashes.inline {
+		n.replay.unhashed = false
 		return n.hash(machine, index)
 	}
 	if n.capturing() {
 		return nil // this member misses the round
 	}
+	n.replay.unhashed = false
 	state, err := capturer.Capture()
 	if errors.Is(err, statemachine.ErrUnsavable) {
 		return nil
@@ -175,6 +177,7 @@ func (n *Node) recordHash(id cluster.NodeID, x wire.StateHash) (own uint64, ok b
 		h.rounds[x.Index] = r
 	}
 	r.sums[id] = x.Sum
+	wait.Notify(n.replay.changed)
 	if id == n.cfg.Self.NodeID {
 		r.hashed = time.Now()
 	}

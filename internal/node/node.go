@@ -88,6 +88,7 @@ type Node struct {
 	preview preview
 	capture *capture // the last one, or nil; owned by the applier
 	hashes  hashes
+	replay  replay
 
 	// Finished proposals and reads, for reuse. Each node has its own pools, because a channel
 	// that was made in a testing/synctest bubble can't be used outside it.
@@ -128,6 +129,7 @@ func newNode(cfg Config) *Node {
 		reading: map[uint64]*read{}, loopEnded: make(chan struct{}),
 	}
 	n.backlog.limit.Store(minLimit)
+	n.replay.changed = make(chan struct{}, 1)
 	n.hashes.rounds = map[uint64]*round{}
 	n.cfg.Config.Logger = func(text string) { n.log.Debug("raft: " + text) } // events report what matters to operators
 	n.cfg.Discovers = len(cfg.Discovery) > 0
@@ -184,7 +186,8 @@ func Start(cfg Config) (*Node, error) {
 	n.spawn(n.appender)
 	n.spawn(func() { n.applier(a) })
 	n.spawn(n.deliverEvents)
-	if _, ok := a.Machine.(statemachine.Hasher); ok && cfg.HashInterval > 0 {
+	if n.hashesState() {
+		n.spawn(n.keepHashesSaved)
 		n.spawn(n.compareStates)
 	}
 	n.watchClock()
@@ -205,6 +208,9 @@ func Start(cfg Config) (*Node, error) {
 
 // errClosed is the cause of n.ctx after Close.
 var errClosed = errors.New("closed")
+
+// closed reports whether the node stops because of Close.
+func (n *Node) closed() bool { return errors.Is(context.Cause(n.ctx), errClosed) }
 
 // fail stops the node because of err. Only the first call has an effect.
 func (n *Node) fail(err error) { n.cancel(err) }

@@ -27,7 +27,7 @@ func (n *Node) state(v *member.View) *diagnose.State {
 	self, _ := v.Status.Member(v.Status.Self.ID)
 	s := &diagnose.State{
 		Status: v.Status, Membership: v.Membership.Clone(),
-		Core:          slices.Concat(v.Why, n.whyDamage(), n.whyToken(), n.whyTLS(), n.whyDescriptors(), n.whyTime()),
+		Core:          slices.Concat(v.Why, n.whyDamage(), n.whyToken(), n.whyTLS(), n.whyDescriptors(), n.whyTime(), n.whyReplay()),
 		OtherClusters: v.OtherClusters,
 		Reach: cluster.Reach{
 			Self: v.Status.Self.ID, Name: v.Status.Self.Name, Leader: v.Status.Leader, State: v.Status.State,

@@ -53,15 +53,9 @@ func (n *Node) applier(a *member.Applier) {
 			}
 		}
 	}()
-	for {
+	for n.ctx.Err() == nil {
 		jobs := n.applies.take(n.ctx.Done())
-		if jobs == nil {
-			return
-		}
-		for len(jobs) > 0 {
-			if n.ctx.Err() != nil {
-				return // the next start applies the rest
-			}
+		for len(jobs) > 0 && n.ctx.Err() == nil { // the next start applies the rest
 			n.callbacks.batches.Add(1)
 			n.callbacks.applying.Store(true)
 			finished, err := n.applyBatch(a, jobs)
@@ -73,6 +67,7 @@ func (n *Node) applier(a *member.Applier) {
 			jobs = jobs[finished:]
 		}
 	}
+	n.hashAtStop(a.Through())
 }
 
 // applyBatch carries out jobs from the front of the slice, and returns how many it has finished.
@@ -89,6 +84,10 @@ func (n *Node) applyBatch(a *member.Applier, jobs []member.ApplyJob) (finished i
 	batch := a.LastBatch()
 	if batch.Applied > 0 {
 		n.backlog.measure(batch.Applied, time.Since(start), n.backlog.overloaded())
+		n.replay.unhashed = true
+	}
+	if err := n.checkReplay(a, jobs[0]); err != nil {
+		return 0, err
 	}
 	n.backlog.queued.Add(-int64(batch.Commands))
 	n.admitWaiting()

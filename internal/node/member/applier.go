@@ -59,6 +59,10 @@ type Applier struct {
 	// MaxCommands, if not 0, is the number of commands at which a batch ends. An entry is never split.
 	MaxCommands int
 
+	// CheckAt, if not 0, is an index at which the caller will check the state. A batch ends there. No snapshot is taken
+	// meanwhile, because it would replace the log with a state that may be wrong.
+	CheckAt uint64
+
 	begun   int // entries of the first job that earlier batches have applied
 	last    Batch
 	opened  uint64 // the state machine contained the entries up to this index when it was opened or restored
@@ -115,6 +119,9 @@ func (a *Applier) RunBatch(jobs []ApplyJob) (n int, done []Completion, err error
 		if a.begun++; a.begun == len(job.Entries) {
 			a.done, a.begun = append(a.done, Completion{Apply: job}), 0
 			n++
+		}
+		if a.through == a.CheckAt {
+			break
 		}
 	}
 	a.last.Applied = len(a.entries)
@@ -184,6 +191,10 @@ func (a *Applier) checkpoint() (Completion, error) {
 	c := Completion{index: a.through}
 	if a.through < a.opened {
 		c.err = errors.New("the log has not been replayed since the restart")
+		return c, nil
+	}
+	if a.CheckAt != 0 {
+		c.err = ErrCaptureBusy // the member tries again at the next tick
 		return c, nil
 	}
 	if c.draft, c.err = a.Snapshots.Draft(); c.err != nil {

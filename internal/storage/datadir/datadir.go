@@ -199,6 +199,22 @@ func (d *Dir) SaveKeyring(v any) error { return d.saveDocument(keyringFile, d.ro
 // a full disk.
 func (d *Dir) ClearKeyring() error { return d.saveDocument(keyringFile, nil, struct{}{}) }
 
+// LoadHashes is like LoadState, for the value that SaveHashes stored.
+func (d *Dir) LoadHashes(v any) (bool, error) { return d.loadDocument(hashesFile, v) }
+
+// SaveHashes durably replaces the file with hashes of the state machine. A node works without that file, so
+// SaveHashes doesn't wait for space on a full disk, and its error doesn't affect other calls.
+func (d *Dir) SaveHashes(v any) error {
+	b, err := encode(v)
+	if err = cmp.Or(err, d.failure()); err != nil {
+		return err
+	}
+	return replace(d.fs, nil, d.path, hashesFile, b)
+}
+
+// HashesPath returns the path of the file that SaveHashes writes.
+func (d *Dir) HashesPath() string { return filepath.Join(d.path, hashesFile) }
+
 func (d *Dir) loadDocument(name string, v any) (bool, error) {
 	if err := d.failure(); err != nil {
 		return false, err

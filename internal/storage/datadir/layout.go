@@ -18,12 +18,13 @@ const (
 	logDir       = "log"
 	snapshotDir  = "snapshot"
 	machineDir   = "machine"
-	assemblyDir  = "assembling" // see Assemble
-	repairsFile  = "repairs"    // see Dir.SaveRepairs
-	asideDir     = "damaged"    // see Dir.SetAside
-	stagingDir   = "fetched"    // see Dir.StagingPath
-	retiringDir  = "retiring"   // see Retire
-	keyringFile  = "keyring"    // see Dir.SaveKeyring
+	assemblyDir  = "assembling"   // see Assemble
+	repairsFile  = "repairs"      // see Dir.SaveRepairs
+	asideDir     = "damaged"      // see Dir.SetAside
+	stagingDir   = "fetched"      // see Dir.StagingPath
+	retiringDir  = "retiring"     // see Retire
+	keyringFile  = "keyring"      // see Dir.SaveKeyring
+	hashesFile   = "state-hashes" // see Dir.SaveHashes; not in ownFiles, because earlier releases leave it behind
 	tmpSuffix    = ".tmp"
 )
 
