@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -94,7 +95,12 @@ func (k killer) run(ctx context.Context, dir, overlay string, verbose bool) (by 
 	if k.layer == "sim" {
 		return k.simulate(ctx, dir, overlay, verbose)
 	}
-	args := append([]string{"test", "-json", "-count=1", "-vet=off", "-timeout=4m", "-overlay=" + overlay}, k.args...)
+	args := []string{"test", "-json", "-count=1", "-vet=off", "-timeout=4m", "-overlay=" + overlay}
+	if _, err := os.Stat(filepath.Join(k.args[0], "go.mod")); err == nil { // the package is the root of a module
+		args = slices.Concat([]string{"-C", k.args[0]}, args, k.args[1:])
+	} else {
+		args = append(args, k.args...)
+	}
 	out, _ := execute(ctx, verbose, "go", args...)
 	r := readTests(out)
 	switch {

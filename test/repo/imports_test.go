@@ -89,6 +89,25 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// TestAdapterUsesThePublicAPI: programs combine the module hashicorp with later versions of muster, and with their own
+// versions of the stores, which the adapter therefore doesn't link.
+func TestAdapterUsesThePublicAPI(t *testing.T) {
+	t.Chdir(root)
+	for _, dir := range []string{"hashicorp", "hashicorp/internal/store"} {
+		p, err := parsePackage(dir)
+		if p == nil {
+			t.Fatalf("no package in %s: %v", dir, err)
+		}
+		for _, i := range p.imports {
+			to, ours := inModule(i.path)
+			private := ours && !within(to, "hashicorp") && !slices.Contains(strings.Fields(public), to)
+			if private || strings.HasPrefix(i.path, "github.com/hashicorp/raft-") {
+				t.Errorf("%s: %s may not import %s", i.at, dir, i.path)
+			}
+		}
+	}
+}
+
 // TestNoEtcdClientOutsideTests: programs that embed muster don't link etcd's
 // client. Only the Lock and Election services use it.
 func TestNoEtcdClientOutsideTests(t *testing.T) {

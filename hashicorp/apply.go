@@ -1,0 +1,68 @@
+package hashicorp
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/hashicorp/internal/store"
+)
+
+// Result is the result of a command, as in a raft.ApplyFuture.
+type Result struct {
+	Index, Term uint64 // of the raft.Log that the FSM got
+	Response    any    // what this member's FSM returned, which may be an error
+}
+
+// Apply replicates a command, and returns when this member's FSM has applied it. Unlike Raft.Apply, it works on any
+// member. The node must run a [Machine], and ctx should have a deadline.
+//
+// The errors are those of [muster.Node.Propose]. After muster.ErrUnknownOutcome the command may have been applied, as
+// after raft.ErrLeadershipLost. After any other error it was not applied.
+func Apply(ctx context.Context, node *muster.Node, data []byte) (Result, error) {
+	return ApplyLog(ctx, node, raft.Log{Data: data})
+}
+
+// ApplyLog is like [Apply], and also passes log.Extensions to the FSM. It ignores all fields but Data and Extensions.
+func ApplyLog(ctx context.Context, node *muster.Node, log raft.Log) (Result, error) {
+	if log.AppendedAt = node.CommandTime(ctx); log.AppendedAt.IsZero() {
+		// There is no earlier command, and no quorum that confirms the clock.
+		if err := node.Ready(ctx); err != nil {
+			return Result{}, err
+		}
+		log.AppendedAt = node.CommandTime(ctx)
+	}
+	value, err := node.Propose(ctx, Encode(log))
+	if err != nil {
+		return Result{}, err
+	}
+	result, ok := value.(Result)
+	if !ok {
+		return Result{}, fmt.Errorf("%w: the state machine of the node is not a hashicorp.Machine", muster.ErrUnknownOutcome)
+	}
+	return result, nil
+}
+
+// commandMagic begins the commands of Encode. Its last byte is the version of their format.
+const commandMagic = "\xffmusthc1"
+
+// Encode returns the command for a [Machine] that carries the Data, Extensions and AppendedAt of log. It is for
+// mustertest.TestMachine and Node.Commit. Take the time from Node.CommandTime, except in tests.
+func Encode(log raft.Log) []byte {
+	b := append(make([]byte, 0, len(log.Data)+len(log.Extensions)+40), commandMagic...)
+	return store.AppendLog(b, &raft.Log{Data: log.Data, Extensions: log.Extensions, AppendedAt: log.AppendedAt})
+}
+
+// decode reverses Encode. If Encode has not made the command, the whole command is the data. The result shares no
+// memory with command, because an FSM may keep it.
+func decode(command []byte) (log *raft.Log, encoded bool) {
+	log = new(raft.Log)
+	body, ok := bytes.CutPrefix(command, []byte(commandMagic))
+	if !ok || store.DecodeLog(body, log) != nil || log.Type != raft.LogCommand {
+		return &raft.Log{Data: bytes.Clone(command)}, false
+	}
+	return log, true
+}

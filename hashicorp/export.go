@@ -1,0 +1,99 @@
+package hashicorp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/hashicorp/internal/store"
+)
+
+// ExportOptions configures [Export]. Only TempDir is optional.
+type ExportOptions struct {
+	// The new, empty stores that the member then passes to raft.NewRaft.
+	LogStore      raft.LogStore
+	StableStore   raft.StableStore
+	SnapshotStore raft.SnapshotStore
+
+	// Configuration lists the servers of the new cluster. It must be equal for all members.
+	Configuration raft.Configuration
+
+	// TempDir is where the backup is unpacked. Default: os.TempDir().
+	TempDir string
+}
+
+// Export prepares one member of a new hashicorp/raft cluster from a backup that Node.Backup has written for a [Machine].
+// Call it in place of raft.BootstrapCluster on every member, with the same backup. Indexes and terms go on from those
+// of the last command in the backup.
+//
+// After an error or a crash, call Export again. Errors: raft.ErrCantBootstrap if the stores have entries or snapshots,
+// muster.ErrConfig, muster.ErrBadBackup, and those of the stores.
+func Export(ctx context.Context, backup io.Reader, opt ExportOptions) (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("export to hashicorp/raft: %w", err)
+		}
+	}()
+	if err := opt.check(); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(opt.TempDir, "muster-export-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	if _, err := muster.RestoreFrom(dir, muster.RestoreOptions{Name: "export"}, contextReader{ctx, backup}); err != nil {
+		return err
+	}
+	unpacked, err := muster.OpenRemains(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer unpacked.Close()
+	s := unpacked.Snapshots[0]
+	return readCheckpoint(s.Dir, s.Index, func(c checkpoint) error { return opt.write(ctx, c) })
+}
+
+func (opt ExportOptions) check() error {
+	if opt.LogStore == nil || opt.StableStore == nil || opt.SnapshotStore == nil {
+		return fmt.Errorf("%w: ExportOptions needs all three stores", muster.ErrConfig)
+	}
+	// hashicorp/raft exports its check of a configuration only as a part of the bootstrap.
+	cfg, scratch := raft.DefaultConfig(), raft.NewInmemStore()
+	cfg.LocalID = "export"
+	if err := raft.BootstrapCluster(cfg, scratch, scratch, raft.NewInmemSnapshotStore(), nil, opt.Configuration); err != nil {
+		return fmt.Errorf("%w: %w", muster.ErrConfig, err)
+	}
+	// The stable store is left out, because an interrupted export has written a term to it.
+	used, err := raft.HasExistingState(opt.LogStore, raft.NewInmemStore(), opt.SnapshotStore)
+	if used {
+		return fmt.Errorf("the stores are not empty: %w", raft.ErrCantBootstrap)
+	}
+	return err
+}
+
+func (opt ExportOptions) write(ctx context.Context, c checkpoint) error {
+	if c.SnapshotSize != onlySnapshot {
+		return errors.New("the backup has only the imported data; start the old cluster on its own directories")
+	}
+	// hashicorp/raft doesn't take its term from a snapshot. It would begin at 1, and then take its new snapshots for
+	// older than this one. So the term is written first.
+	index, term := max(c.At.Index, 1), max(c.At.Term, 1)
+	if err := opt.StableStore.SetUint64([]byte(store.TermKey), term); err != nil {
+		return err
+	}
+	_, transport := raft.NewInmemTransport("") // only encodes addresses
+	sink, err := opt.SnapshotStore.Create(1, index, term, opt.Configuration, 1, transport)
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(sink, contextReader{ctx, c.snapshot}); err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}

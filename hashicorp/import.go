@@ -1,0 +1,141 @@
+package hashicorp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/hashicorp/internal/store"
+)
+
+// Errors of [Import]. Compare them with errors.Is.
+var (
+	// ErrInUse means that a process still has a source open.
+	ErrInUse = store.ErrInUse
+
+	// ErrNoMajority means that the intact sources are not a majority of the voters.
+	ErrNoMajority = errors.New("the data of a majority of the voters is needed")
+)
+
+// ImportOptions configures [Import].
+type ImportOptions struct {
+	// Name and Cluster must be those of the muster.Config with which the node is started, and have the same defaults.
+	Name, Cluster string
+
+	// Sources are the members of the stopped cluster: all of them if possible, and at least a majority of the voters.
+	Sources []Source
+
+	// AllowMinority accepts fewer sources, like raft.RecoverCluster. Acknowledged writes that they lack are lost.
+	AllowMinority bool
+}
+
+// Imported is the result of [Import].
+type Imported struct {
+	Index         uint64             // of the last imported entry; the next command gets Index+1
+	Term          uint64             // the highest of the old cluster; no new command gets a lower term
+	SnapshotIndex uint64             // of the imported snapshot, or 0 if none was used
+	Commands      int                // the number of imported commands after the snapshot
+	Dropped       uint64             // the number of uncommitted entries after Index in the most up-to-date log
+	Configuration raft.Configuration // the servers of the old cluster, for example for Export
+	Damage        []error            // damage in the sources that did not prevent the import
+}
+
+// Import creates the data directory dir of a muster node from a stopped hashicorp/raft cluster. It copies the newest
+// intact snapshot and the committed log after it, which the FSM gets when the node starts. It doesn't change the sources.
+//
+// Call Import for one node, or with the same sources for several. Then start all nodes, the others with empty
+// directories, as after [muster.Restore]. The new cluster has every acknowledged write. A write whose caller got no
+// response is kept too, unless the sources show that it was not committed.
+//
+// After an error or a crash, call Import again, and don't start the nodes: they may found an empty cluster. Errors:
+// [ErrInUse], [ErrNoMajority], errors that name a source that can't be used, and those of muster.Restore, such as
+// muster.ErrData if dir already belongs to a node.
+func Import(ctx context.Context, dir string, opt ImportOptions) (_ Imported, err error) {
+	var members []*member
+	defer func() {
+		for _, m := range members {
+			m.Close()
+		}
+		if err != nil {
+			err = fmt.Errorf("import from hashicorp/raft: %w", err)
+		}
+	}()
+	if len(opt.Sources) == 0 {
+		return Imported{}, fmt.Errorf("%w: ImportOptions.Sources is empty", muster.ErrConfig)
+	}
+	var out Imported
+	for i, s := range opt.Sources {
+		m, err := s.open()
+		if err != nil {
+			return Imported{}, fmt.Errorf("member %q: %w", s.ID, err)
+		}
+		members = append(members, m)
+		if sameFile(dir, s.Dir) || sameFile(dir, m.Path) {
+			return Imported{}, fmt.Errorf("%w: %s is a source; muster needs a directory of its own", muster.ErrConfig, dir)
+		}
+		for _, other := range members[:i] {
+			if other.id == m.id || sameFile(other.Path, m.Path) {
+				return Imported{}, fmt.Errorf("%w: the sources %q and %q are the same member", muster.ErrConfig, other.id, m.id)
+			}
+		}
+		out.Term = max(out.Term, m.Term, m.last.term)
+	}
+	h, err := findHistory(ctx, members, opt.AllowMinority)
+	if err != nil {
+		return Imported{}, err
+	}
+	out.Index, out.Dropped = h.end.index, h.members[0].last.index-h.end.index
+	out.Configuration, out.Damage = h.configuration, h.damage
+
+	// The replicated time starts anew. hashicorp/raft doesn't check its times, and one that is years ahead would stay.
+	head := header{At: position{Index: out.Index, Term: out.Term}, SnapshotSize: h.baseSize}
+	through := max(out.Index, 2)
+	restore := muster.RestoreOptions{Name: opt.Name, Cluster: opt.Cluster}
+	_, err = muster.RestoreContext(ctx, dir, restore, func(dir string) (uint64, error) {
+		return through, writeCheckpoint(ctx, dir, through, head, func(w io.Writer) error { return h.write(ctx, w, &out) })
+	})
+	if err != nil {
+		return Imported{}, err
+	}
+	return out, nil
+}
+
+// write writes the snapshot and the entries that an FSM gets, and counts them in out.
+func (h *history) write(ctx context.Context, w io.Writer, out *Imported) error {
+	if h.base != nil {
+		size, err := h.base.copyTo(ctx, w)
+		if err != nil {
+			return err
+		}
+		if size != h.baseSize {
+			return fmt.Errorf("snapshot %s changed while it was read", h.base.ID)
+		}
+		out.SnapshotIndex = h.base.Index
+	}
+	for index := out.SnapshotIndex + 1; index <= h.end.index; index++ {
+		log, err := h.from.entry(ctx, index)
+		switch {
+		case err != nil:
+			return err
+		case log.Type == raft.LogCommand:
+			out.Commands++
+		case log.Type != raft.LogConfiguration:
+			continue
+		}
+		if err := writeLog(w, log); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
