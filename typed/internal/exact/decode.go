@@ -1,0 +1,309 @@
+package exact
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"reflect"
+	"time"
+)
+
+// Strictness says which data may be ignored because the target has no field for it.
+type Strictness int
+
+const (
+	// IgnoreUnknown ignores all unknown fields.
+	IgnoreUnknown Strictness = iota
+	// TrustMethods ignores empty fields, and whatever an UnmarshalJSON method ignores.
+	TrustMethods
+	// IgnoreEmpty ignores only empty fields. JSON doesn't show whether an object with empty values is an empty
+	// struct or a map with entries, such as a set. It counts as a struct if its keys could be names of fields.
+	IgnoreEmpty
+	// Strict is like IgnoreEmpty, but such an object counts as a map.
+	Strict
+)
+
+// Decode reads r to its end, and decodes the data into target.
+func Decode(r io.Reader, target any, s Strictness) error {
+	d := decoder{input: input{r: r}, strictness: s, shared: []reflect.Value{reflect.ValueOf(target)}}
+	return d.whole(target)
+}
+
+// Unmarshal decodes what [Append] or [AppendCommand] has written. The target doesn't refer to data afterwards.
+func Unmarshal(data []byte, target any, s Strictness) error {
+	d := decoder{input: input{data: data}, strictness: s}
+	return d.whole(target)
+}
+
+type decoder struct {
+	input
+	strictness Strictness
+	depth      int
+	shared     []reflect.Value // by number; invalid if the value was skipped
+	unbound    bool            // the last element of shared waits for the memory of the value that is being decoded
+}
+
+func (d *decoder) whole(target any) error {
+	err := d.next(root(target))
+	if err == nil && d.has(1) {
+		return errMalformed
+	}
+	return cmp.Or(d.err, err)
+}
+
+// next decodes the next value into v, which is addressable.
+func (d *decoder) next(t *typeInfo, v reflect.Value) error { return d.nested(d.tag(), t, v) }
+
+func (d *decoder) nested(tag byte, t *typeInfo, v reflect.Value) error {
+	// The encoder writes up to three tags for each level.
+	if d.err != nil || d.depth == 3*maxDepth {
+		return cmp.Or(d.err, errTooDeep)
+	}
+	d.depth++
+	err := d.value(tag, t, v)
+	d.depth--
+	return err
+}
+
+func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
+	switch {
+	case t.dropped:
+		_, err := d.skip(tag)
+		return err
+	case tag == tagShared:
+		return d.sharedValue(t, v)
+	case tag == tagReference:
+		return d.reference(t, v)
+	case tag == tagNil:
+		v.SetZero()
+	case t.kind == reflect.Pointer:
+		v.Set(reflect.New(t.elem.typ))
+		d.bind(v)
+		if tag == tagPointer {
+			tag = d.tag()
+		}
+		return d.nested(tag, t.elem, v.Elem())
+	case tag == tagPointer: // the field is no longer a pointer
+		d.unbound = false
+		return d.next(t, v)
+	case tag == tagEmpty:
+		return d.next(t, v)
+	case tag == tagZero:
+		v.SetZero()
+	case tag == tagPlain:
+		return d.plain(d.tag(), t, v)
+	case tag == tagTime && t.typ == timeType:
+		var err error
+		*v.Addr().Interface().(*time.Time), err = parseTime(d.bytes())
+		return err
+	case t.methods != nil || tag >= tagTime:
+		return d.withMethods(tag, t, v)
+	default:
+		return d.plain(tag, t, v)
+	}
+	return nil
+}
+
+func (d *decoder) sharedValue(t *typeInfo, v reflect.Value) error {
+	n := len(d.shared)
+	d.shared, d.unbound = append(d.shared, reflect.Value{}), t.isReference()
+	err := d.next(t, v)
+	d.shared[n], d.unbound = reflect.ValueOf(v.Interface()), false
+	return err
+}
+
+// bind records the new pointer, slice or map v if it is shared. That must happen before its content is decoded,
+// which may refer to v.
+func (d *decoder) bind(v reflect.Value) {
+	if d.unbound {
+		d.shared[len(d.shared)-1], d.unbound = reflect.ValueOf(v.Interface()), false
+	}
+}
+
+var errSharedTypeChanged = errors.New("the value is shared with another field, which was dropped or has another type now")
+
+func (d *decoder) reference(t *typeInfo, v reflect.Value) error {
+	n := d.uvarint()
+	if n >= uint64(len(d.shared)) {
+		return errMalformed
+	}
+	if d.shared[n].Kind() != t.kind || !d.shared[n].CanConvert(t.typ) {
+		return errSharedTypeChanged
+	}
+	v.Set(d.shared[n].Convert(t.typ))
+	return nil
+}
+
+// plain decodes a value without the methods of its type.
+func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
+	switch {
+	case tag == tagStruct && t.kind == reflect.Struct:
+		return d.fields(t, v)
+	case tag == tagString && t.kind == reflect.String:
+		v.SetString(string(d.bytes()))
+	case tag == tagUint || tag == tagNegative:
+		return setInteger(v, d.uvarint(), tag == tagNegative)
+	case tag == tagFloat:
+		return setFloat(v, d.float())
+	case (tag == tagFalse || tag == tagTrue) && t.kind == reflect.Bool:
+		v.SetBool(tag == tagTrue)
+	case tag == tagNil:
+		v.SetZero()
+	case tag == tagBytes && t.isBytes && t.kind == reflect.Slice:
+		v.SetBytes(append([]byte{}, d.bytes()...))
+	case (tag == tagList || tag == tagBytes) && (t.kind == reflect.Slice || t.kind == reflect.Array):
+		return d.elements(tag, t, v)
+	case tag == tagMap && t.kind == reflect.Map:
+		return d.entries(t, v)
+	case tag == tagStruct && t.kind == reflect.Map, tag == tagMap && t.kind == reflect.Struct:
+		return d.throughJSON(tag, t, v)
+	default:
+		return doesNotFit(t.typ)
+	}
+	return nil
+}
+
+func doesNotFit(t reflect.Type) error { return fmt.Errorf("the data doesn't fit the type %v", t) }
+
+// setInteger sets v to n, or to the complement of n if negative is true.
+func setInteger(v reflect.Value, n uint64, negative bool) error {
+	signed := int64(n)
+	if negative {
+		signed = ^signed
+	}
+	switch {
+	case v.CanUint() && !negative && !v.OverflowUint(n):
+		v.SetUint(n)
+	case v.CanInt() && n <= math.MaxInt64 && !v.OverflowInt(signed):
+		v.SetInt(signed)
+	case v.CanFloat() && n < 1<<53:
+		return setFloat(v, float64(signed))
+	default:
+		return doesNotFit(v.Type())
+	}
+	return nil
+}
+
+func setFloat(v reflect.Value, f float64) error {
+	switch {
+	case v.Kind() == reflect.Float64, v.Kind() == reflect.Float32 && (float64(float32(f)) == f || math.IsNaN(f)):
+		v.SetFloat(f)
+		return nil
+	case v.CanFloat() || f != math.Trunc(f) || math.Abs(f) >= 1<<63:
+		return doesNotFit(v.Type())
+	case f < 0:
+		return setInteger(v, uint64(^int64(f)), true)
+	}
+	return setInteger(v, uint64(f), false)
+}
+
+func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value) error {
+	n := d.length()
+	if t.kind == reflect.Slice {
+		v.Set(reflect.MakeSlice(t.typ, n, n))
+		d.bind(v)
+	} else if n > v.Len() {
+		return doesNotFit(t.typ)
+	}
+	if tag == tagBytes && t.isBytes {
+		copy(v.Bytes(), d.take(n))
+		return nil
+	}
+	for i := range n {
+		var err error
+		if tag == tagBytes {
+			err = setInteger(v.Index(i), uint64(d.take(1)[0]), false)
+		} else {
+			err = d.next(t.elem, v.Index(i))
+		}
+		if err != nil {
+			return inElement(i, err)
+		}
+	}
+	return nil
+}
+
+var errKeysMerged = errors.New("different keys of the map decode to the same key")
+
+func (d *decoder) entries(t *typeInfo, v reflect.Value) error {
+	n := d.length()
+	v.Set(reflect.MakeMapWithSize(t.typ, n))
+	d.bind(v)
+	key, value := t.key.zero(), t.elem.zero()
+	for range n {
+		key.SetZero()
+		value.SetZero()
+		if err := d.key(t.key, key); err != nil {
+			return inMap(err)
+		}
+		if err := d.next(t.elem, value); err != nil {
+			return inMap(err)
+		}
+		v.SetMapIndex(key, value)
+	}
+	if v.Len() != n {
+		return errKeysMerged
+	}
+	return nil
+}
+
+// key decodes a key of a map. As in JSON, an integer key may become a string.
+func (d *decoder) key(t *typeInfo, v reflect.Value) error {
+	tag := d.tag()
+	if t.kind != reflect.String || tag != tagUint && tag != tagNegative {
+		return d.nested(tag, t, v)
+	}
+	c := jsonConverter{decoder: d}
+	err := c.value(tag)
+	v.SetString(string(c.out))
+	return err
+}
+
+func (d *decoder) fields(t *typeInfo, v reflect.Value) error {
+	for rest := t.encoded; ; {
+		name := d.bytes()
+		if len(name) == 0 {
+			return nil
+		}
+		for len(rest) > 0 && rest[0].name != string(name) { // the order is usually that of the type
+			rest = rest[1:]
+		}
+		var err error
+		if len(rest) > 0 {
+			err, rest = d.field(rest[0], v), rest[1:]
+		} else {
+			err, rest = d.otherField(t, string(name), v), t.encoded
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (d *decoder) field(f *field, parent reflect.Value) error {
+	if err := d.next(f.typeInfo, f.of(parent)); err != nil {
+		return inField(f.name, err)
+	}
+	return nil
+}
+
+// otherField decodes a field that is out of order, has another case, or is unknown.
+func (d *decoder) otherField(t *typeInfo, name string, parent reflect.Value) error {
+	if f := t.fieldNamed(name); f != nil && (f.name == name || isEmpty(f.of(parent))) {
+		return d.field(f, parent)
+	}
+	hasData, err := d.skip(d.tag())
+	if err == nil && hasData && d.strictness != IgnoreUnknown {
+		return inField(name, ErrUnknownField)
+	}
+	return err
+}
+
+// skip reads a value, and reports whether it holds any data.
+func (d *decoder) skip(tag byte) (hasData bool, err error) {
+	c := jsonConverter{decoder: d, discard: true}
+	err = c.value(tag)
+	return c.hasData, err
+}

@@ -1,0 +1,42 @@
+// Package exact encodes Go values so that they decode to the same values, and compares them.
+//
+// The encoding follows package json where programs rely on that: fields have their JSON names, types may gain
+// fields, and the methods with which a type encodes itself are called. Unlike JSON it keeps the difference between
+// nil and empty, all bytes of strings, all floats, time zones, and which pointers are equal. If a type's methods
+// don't give a value back, that value is encoded by its fields instead. Decoding refuses data that has no place in
+// the target.
+//
+// All functions take pointers to the values.
+package exact
+
+// An encoded value begins with one of these tags. Lengths and other numbers are uvarints, unless stated
+// otherwise. "Bytes" are a length and that many bytes. The values are in users' logs and snapshots.
+const (
+	tagNil      = iota // a nil pointer, slice or map
+	tagFalse           // no content
+	tagTrue            // no content
+	tagUint            // a number
+	tagNegative        // the complement of a negative number
+	tagFloat           // 8 bytes, big-endian
+	tagString          // bytes
+	tagBytes           // bytes
+	tagList            // a length, and the elements
+	tagMap             // a length, and each key followed by its value
+	tagStruct          // each field's name as bytes, followed by its value; then an empty name
+	tagPointer         // the value that is pointed to
+	tagTime            // bytes; see appendTime
+
+	tagJSON   // bytes from MarshalJSON
+	tagText   // bytes from MarshalText
+	tagBinary // bytes from MarshalBinary
+	tagGob    // bytes from GobEncode
+	tagPlain  // a value that is decoded without the methods of its type
+	tagZero   // the zero value of a type with methods; no content
+	tagEmpty  // a value that is zero, although its encoding doesn't show that
+
+	tagShared    // a pointer, slice or map that occurs again. These are numbered from 1; 0 is the root.
+	tagReference // the number of such a value
+)
+
+// maxDepth limits the nesting of values, so that a long linked list gives an error instead of a stack overflow.
+const maxDepth = 200_000

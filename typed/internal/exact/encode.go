@@ -1,0 +1,184 @@
+package exact
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"reflect"
+	"time"
+	"unicode/utf8"
+)
+
+// ErrInvalidUTF8 is the error for a command with a string that JSON would change.
+var ErrInvalidUTF8 = errors.New("a string is not valid UTF-8; use []byte for binary data")
+
+// Encode writes the value to w. shared is the result of [FindShared] for the value. A part of the value that has
+// unexported fields is only as exact as its methods, so the caller should decode and compare the result.
+func Encode(w io.Writer, value any, shared Shared) error {
+	e := encoder{w: w, shared: shared, numbers: map[span]uint64{rootSpan(value): 0}}
+	if err := e.value(root(value)); err != nil {
+		return err
+	}
+	e.flush()
+	return e.err
+}
+
+// Append is like [Encode], but appends to b, and encodes shared memory once for each reference.
+func Append(b []byte, value any) ([]byte, error) {
+	e := encoder{buf: b}
+	err := e.value(root(value))
+	return e.buf, err
+}
+
+// AppendCommand is like [Append], but keeps the rules that JSON has set for commands. It refuses invalid UTF-8,
+// floats that are not finite, and values that their own methods refuse. These methods may change a value, as long
+// as they lose nothing; see [NoLoss]. Times keep only their offset, which means the same on all machines.
+func AppendCommand(b []byte, value any) ([]byte, error) {
+	e := encoder{buf: b, command: true}
+	err := e.value(root(value))
+	return e.buf, err
+}
+
+// bufferBytes is how much of a stream is written or read at a time.
+const bufferBytes = 64 << 10
+
+type encoder struct {
+	buf     []byte
+	w       io.Writer // nil: all data stays in buf
+	err     error     // of w
+	command bool
+	depth   int
+	shared  Shared
+	numbers map[span]uint64 // of the shared values that have been written
+}
+
+func (e *encoder) write(b []byte) {
+	if e.err == nil {
+		_, e.err = e.w.Write(b)
+	}
+}
+
+func (e *encoder) flush() {
+	e.write(e.buf)
+	e.buf = e.buf[:0]
+}
+
+func (e *encoder) number(tag byte, n uint64) { e.buf = binary.AppendUvarint(append(e.buf, tag), n) }
+
+func (e *encoder) bytes(tag byte, b []byte) {
+	e.number(tag, uint64(len(b)))
+	if e.w != nil && len(b) > bufferBytes {
+		e.flush()
+		e.write(b)
+	} else {
+		e.buf = append(e.buf, b...)
+	}
+}
+
+// value encodes v, which is addressable.
+func (e *encoder) value(t *typeInfo, v reflect.Value) (err error) {
+	if e.w != nil && len(e.buf) >= bufferBytes {
+		e.flush()
+	}
+	if e.err != nil || e.depth == maxDepth {
+		return cmp.Or(e.err, errTooDeep)
+	}
+	if s, ok := e.shared.find(t, v); ok {
+		if n, written := e.numbers[s]; written {
+			e.number(tagReference, n)
+			return nil
+		}
+		e.numbers[s] = uint64(len(e.numbers))
+		e.buf = append(e.buf, tagShared)
+	}
+	e.depth++
+	switch {
+	case t.methods == nil:
+		if t.kind == reflect.Array && v.IsZero() {
+			e.buf = append(e.buf, tagEmpty)
+		}
+		err = e.plain(t, v)
+	case t.typ == timeType:
+		var scratch [64]byte
+		data := appendTime(scratch[:0], *v.Addr().Interface().(*time.Time), e.command)
+		e.number(tagTime, uint64(len(data)))
+		e.buf = append(e.buf, data...)
+	case t.typ == rawType:
+		err = e.rawMessage(v)
+	default:
+		err = e.withMethods(t, v)
+	}
+	e.depth--
+	return err
+}
+
+// plain encodes v without the methods of its type.
+func (e *encoder) plain(t *typeInfo, v reflect.Value) error {
+	switch {
+	case t.kind == reflect.Struct:
+		return e.fields(t, v)
+	case t.kind == reflect.String:
+		if e.command && !utf8.ValidString(v.String()) {
+			return ErrInvalidUTF8
+		}
+		e.number(tagString, uint64(v.Len()))
+		e.buf = append(e.buf, v.String()...)
+	case v.CanInt() && v.Int() < 0:
+		e.number(tagNegative, uint64(^v.Int()))
+	case v.CanInt():
+		e.number(tagUint, uint64(v.Int()))
+	case v.CanUint():
+		e.number(tagUint, v.Uint())
+	case v.CanFloat():
+		if f := v.Float(); e.command && (math.IsNaN(f) || math.IsInf(f, 0)) {
+			return fmt.Errorf("the number %v is not finite", f)
+		}
+		e.buf = binary.BigEndian.AppendUint64(append(e.buf, tagFloat), math.Float64bits(v.Float()))
+	case t.kind == reflect.Bool && v.Bool():
+		e.buf = append(e.buf, tagTrue)
+	case t.kind == reflect.Bool:
+		e.buf = append(e.buf, tagFalse)
+	case t.isReference() && v.IsNil():
+		e.buf = append(e.buf, tagNil)
+	case t.isBytes:
+		e.bytes(tagBytes, v.Bytes())
+	case t.kind == reflect.Pointer:
+		e.buf = append(e.buf, tagPointer)
+		return e.value(t.elem, v.Elem())
+	case t.kind == reflect.Map:
+		e.number(tagMap, uint64(v.Len()))
+		return t.eachEntry(v, func(key, value reflect.Value) error {
+			return cmp.Or(e.value(t.key, key), e.value(t.elem, value))
+		})
+	case t.kind == reflect.Slice || t.kind == reflect.Array:
+		e.number(tagList, uint64(v.Len()))
+		for i := range v.Len() {
+			if err := e.value(t.elem, v.Index(i)); err != nil {
+				return inElement(i, err)
+			}
+		}
+	default:
+		return fmt.Errorf("the type %v can't be encoded", t.typ)
+	}
+	return nil
+}
+
+func (e *encoder) fields(t *typeInfo, v reflect.Value) error {
+	e.buf = append(e.buf, tagStruct)
+	for _, f := range t.encoded {
+		value := f.of(v)
+		// Only commands omit fields. The maps of a state are not nil before decoding, and IsZero is true for -0.
+		if f.dropped || e.command && f.omittable && value.IsZero() {
+			continue
+		}
+		e.buf = append(binary.AppendUvarint(e.buf, uint64(len(f.name))), f.name...)
+		if err := e.value(f.typeInfo, value); err != nil {
+			return inField(t.typ.FieldByIndex(f.index).Name, err)
+		}
+	}
+	e.buf = append(e.buf, 0)
+	return nil
+}

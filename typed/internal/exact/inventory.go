@@ -1,0 +1,74 @@
+package exact
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// Inventory summarizes the exported fields of a value. Stored beside data in another encoding, such as gob, it
+// reveals that decoding has ignored a field.
+type Inventory struct {
+	Fields []string // the paths of the fields that are not empty, such as "Pools.Owner"
+	Values int      // the number of elements, and of scalars that are not zero
+}
+
+// TakeInventory returns the inventory of a value.
+func TakeInventory(value any) (Inventory, error) {
+	var inventory Inventory
+	used := map[*field]bool{}
+	w := walker{visit: func(f *field, t *typeInfo, v reflect.Value) error {
+		switch {
+		case isEmpty(v):
+			return nil
+		case !t.isBytes && (t.kind == reflect.Map || t.kind == reflect.Slice):
+			inventory.Values += v.Len()
+		case t.kind != reflect.Pointer && len(t.encoded) == 0:
+			inventory.Values++
+		}
+		used[f] = true
+		return nil
+	}}
+	err := w.walk(value)
+	var list func(t *typeInfo, prefix string)
+	list = func(t *typeInfo, prefix string) {
+		for _, f := range t.innermost().declared {
+			if used[f] {
+				delete(used, f)
+				inventory.Fields = append(inventory.Fields, prefix+f.name)
+				list(f.typeInfo, prefix+f.name+".")
+			}
+		}
+	}
+	t, _ := root(value)
+	list(t, "")
+	return inventory, err
+}
+
+// innermost follows the element types of t to the first that has none.
+func (t *typeInfo) innermost() *typeInfo {
+	for outer := []*typeInfo{}; t.elem != nil && !slices.Contains(outer, t); t = t.elem {
+		outer = append(outer, t)
+	}
+	return t
+}
+
+// Check returns an [ErrUnknownField] if the decoded value lacks a field of the inventory, and also has fewer values.
+// With enough values the field was renamed, and the encoding has kept its data.
+func (inventory Inventory) Check(decoded any) error {
+	t, _ := root(decoded)
+	i := slices.IndexFunc(inventory.Fields, func(path string) bool { return !t.hasPath(path) })
+	if i < 0 {
+		return nil
+	}
+	if now, err := TakeInventory(decoded); err != nil || now.Values >= inventory.Values {
+		return err
+	}
+	return inField(inventory.Fields[i], ErrUnknownField)
+}
+
+func (t *typeInfo) hasPath(path string) bool {
+	name, rest, _ := strings.Cut(path, ".")
+	return path == "" || t.dropped ||
+		slices.ContainsFunc(t.innermost().declared, func(f *field) bool { return f.name == name && f.hasPath(rest) })
+}

@@ -1,0 +1,267 @@
+package exact
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+)
+
+// UnmarshalJSON is like json.Unmarshal, but returns an error for data that is lost because the type of target
+// has changed.
+func UnmarshalJSON(data []byte, target any, s Strictness) error {
+	t, v := root(target)
+	return s.unmarshalJSON(data, t, v)
+}
+
+func (s Strictness) unmarshalJSON(data []byte, t *typeInfo, v reflect.Value) (err error) {
+	defer Recover(&err)
+	if err := json.Unmarshal(data, v.Addr().Interface()); err != nil {
+		return err
+	}
+	if s == IgnoreUnknown || s == TrustMethods && t.methods != nil {
+		return nil
+	}
+	if again, err := jsonMethod.encode(v); err == nil && bytes.Equal(again, data) {
+		return nil
+	}
+	return jsonCheck{json.NewDecoder(bytes.NewReader(data)), s}.value(t)
+}
+
+// jsonCheck looks for lost data in a document that package json has decoded without an error.
+// Decoder.DisallowUnknownFields is not enough: it refuses empty fields, has no effect within UnmarshalJSON methods,
+// and accepts arrays that are too long, keys that merge and numbers that are rounded.
+type jsonCheck struct {
+	*json.Decoder
+	strictness Strictness
+}
+
+func (c jsonCheck) value(t *typeInfo) error {
+	for t.kind == reflect.Pointer {
+		t = t.elem
+	}
+	if t.methods != nil || t.elem == nil && t.kind != reflect.Struct {
+		var raw json.RawMessage
+		if err := c.Decode(&raw); err != nil {
+			return err
+		}
+		return c.leaf(t, raw)
+	}
+	token, err := c.Token()
+	if _, isContainer := token.(json.Delim); !isContainer {
+		return err
+	}
+	keys := map[any]bool{}
+	for i := 0; c.More() && err == nil; i++ {
+		if token == json.Delim('{') {
+			err = c.member(t, keys)
+		} else if t.kind == reflect.Array && i >= t.typ.Len() {
+			err = c.unknown(doesNotFit(t.typ))
+		} else if err = c.value(t.elem); err != nil {
+			err = inElement(i, err)
+		}
+	}
+	if err == nil {
+		_, err = c.Token()
+	}
+	return err
+}
+
+// member checks a field of a struct or an entry of a map. keys holds the decoded keys of the earlier entries.
+func (c jsonCheck) member(t *typeInfo, keys map[any]bool) error {
+	token, err := c.Token()
+	if err != nil {
+		return err
+	}
+	name, _ := token.(string)
+	if t.kind == reflect.Struct {
+		if f := t.jsonField(name, nil); f != nil {
+			err = c.value(f.typeInfo)
+		} else {
+			err = c.unknown(ErrUnknownField)
+		}
+		if err != nil {
+			return inField(name, err)
+		}
+		return nil
+	}
+	if c.strictness != TrustMethods && slices.Contains(t.key.methods, textMethod) {
+		key := t.key.zero()
+		if err := textMethod.decode(key, []byte(name)); err != nil || keys[key.Interface()] {
+			return cmp.Or(err, errKeysMerged)
+		}
+		keys[key.Interface()] = true
+	}
+	if err := c.value(t.elem); err != nil {
+		return inMap(err)
+	}
+	return nil
+}
+
+// jsonField is like fieldNamed, but also looks into the embedded types that only package json inlines.
+func (t *typeInfo) jsonField(name string, outer []*typeInfo) *field {
+	found := t.fieldNamed(name)
+	for _, f := range t.encoded {
+		embedded := cmp.Or(f.elem, f.typeInfo)
+		declared := t.typ.FieldByIndex(f.index)
+		if !declared.Anonymous || declared.Name != f.name || slices.Contains(outer, embedded) {
+			continue
+		}
+		if found == nil || found == f {
+			found = cmp.Or(embedded.jsonField(name, append(outer, t)), found)
+		}
+	}
+	return found
+}
+
+// unknown reads a value that has no place, and returns lost unless the value is empty.
+func (c jsonCheck) unknown(lost error) error {
+	var raw json.RawMessage
+	if err := c.Decode(&raw); err != nil || !c.hasData(parseJSON(raw)) {
+		return err
+	}
+	return lost
+}
+
+// leaf checks a scalar, or a value that decodes itself.
+func (c jsonCheck) leaf(t *typeInfo, raw []byte) error {
+	if c.strictness == TrustMethods || t.dropped {
+		return nil
+	}
+	if t.methods == nil {
+		if (t.kind == reflect.Float32 || t.kind == reflect.Float64) && isRounded(string(raw), t.typ.Bits()) {
+			return doesNotFit(t.typ)
+		}
+		return nil
+	}
+	if raw[0] != '{' && raw[0] != '[' {
+		return nil
+	}
+	whole, err := decodeWithMaps(t, raw)
+	if err != nil {
+		return nil // there is nothing to compare with
+	}
+	again, err := jsonMethod.encode(whole)
+	if err != nil || bytes.Equal(again, raw) {
+		return nil
+	}
+	// A field that the value no longer writes need not be lost: its method may have moved the data to a new field.
+	// The field is lost if the method gives the same value without it.
+	before, missing := parseJSON(raw), missingFields{}
+	c.findMissing(missing, t, "", before, parseJSON(again))
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		without, err := decodeWithMaps(t, missing[name].without(before, name))
+		if err != nil {
+			continue
+		}
+		if partial, err := (Rules{Level: Equivalent}).compare(t, whole, without); err == nil && !partial {
+			return within(missing[name].path, ErrUnknownField)
+		}
+	}
+	return nil
+}
+
+func decodeWithMaps(t *typeInfo, data []byte) (reflect.Value, error) {
+	v := t.zero()
+	makeMaps(v)
+	return v, jsonMethod.decode(v, data)
+}
+
+// parseJSON parses a valid document.
+func parseJSON(data []byte) (document any) {
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.UseNumber()
+	_ = d.Decode(&document)
+	return document
+}
+
+// isRounded reports whether a float of the given size is written as another number than the one that it was read from.
+func isRounded(number string, bits int) bool {
+	exact, err := strconv.ParseFloat(number, 64)
+	if err != nil {
+		return false
+	}
+	written := strconv.FormatFloat(exact, 'f', -1, bits)
+	if _, err := strconv.ParseInt(number, 10, 64); err == nil {
+		return written != number
+	}
+	return written != strconv.FormatFloat(exact, 'f', -1, 64)
+}
+
+// missingFields holds, by name, the fields of one document that another document lacks.
+type missingFields map[string]*missingField
+
+// maxMissing limits the names in missingFields. Each costs a pass over the document, and they may be keys of a map.
+const maxMissing = 16
+
+type missingField struct {
+	path    string           // of one occurrence
+	objects []map[string]any // all that have the field
+}
+
+// without returns the encoding of the document without this field.
+func (f *missingField) without(document any, name string) []byte {
+	for _, object := range f.objects {
+		defer func(value any) { object[name] = value }(object[name])
+		delete(object, name)
+	}
+	data, _ := json.Marshal(document) // it was parsed from JSON
+	return data
+}
+
+// findMissing adds the fields of before that are not empty, and that after lacks. t is the type of the documents
+// if it is known, and otherwise nil.
+func (c jsonCheck) findMissing(missing missingFields, t *typeInfo, path string, before, after any) {
+	for t != nil && t.kind == reflect.Pointer {
+		t = t.elem
+	}
+	t = cmp.Or(t, &typeInfo{})
+	switch before := before.(type) {
+	case map[string]any:
+		kept, _ := after.(map[string]any)
+		for name, value := range before {
+			inner, step := t.elem, "[]"
+			if t.kind != reflect.Map {
+				inner, step = cmp.Or(t.jsonField(name, nil), &field{}).typeInfo, "."+name
+			}
+			switch _, isKept := kept[name]; {
+			case inner != nil && inner.dropped:
+			case isKept:
+				c.findMissing(missing, inner, path+step, value, kept[name])
+			case !c.hasData(value):
+			case missing[name] != nil:
+				missing[name].objects = append(missing[name].objects, before)
+			case len(missing) < maxMissing:
+				missing[name] = &missingField{path + step, []map[string]any{before}}
+			}
+		}
+	case []any:
+		kept, _ := after.([]any)
+		for i := 0; i < len(before) && len(kept) > 0; i++ {
+			c.findMissing(missing, t.elem, path+"[]", before[i], kept[i%len(kept)])
+		}
+	}
+}
+
+var fieldName = regexp.MustCompile(`^[\pL_][\pL\d_-]*$`)
+
+// hasData reports whether a result of parseJSON is not empty.
+func (c jsonCheck) hasData(document any) bool {
+	switch v := document.(type) {
+	case map[string]any:
+		for name, value := range v {
+			if c.strictness == Strict || c.strictness == IgnoreEmpty && !fieldName.MatchString(name) || c.hasData(value) {
+				return true
+			}
+		}
+		return false
+	case []any:
+		return c.strictness == Strict && len(v) > 0 || slices.ContainsFunc(v, c.hasData)
+	}
+	const zeroTime = "0001-01-01T00:00:00Z"
+	return !slices.Contains([]any{nil, false, json.Number("0"), "", zeroTime}, document)
+}

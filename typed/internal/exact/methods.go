@@ -1,0 +1,174 @@
+package exact
+
+import (
+	"bytes"
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"errors"
+	"reflect"
+)
+
+// method is a pair of methods with which a type may encode itself.
+type method struct {
+	tag       byte
+	marshal   func(v any) ([]byte, error)
+	unmarshal func(v any, data []byte) error
+}
+
+type (
+	textCoder interface {
+		encoding.TextMarshaler
+		encoding.TextUnmarshaler
+	}
+	binaryCoder interface {
+		encoding.BinaryMarshaler
+		encoding.BinaryUnmarshaler
+	}
+	gobCoder interface {
+		GobEncode() ([]byte, error)
+		GobDecode([]byte) error
+	}
+)
+
+var (
+	jsonMethod = &method{tagJSON, json.Marshal, func(v any, data []byte) error { return json.Unmarshal(data, v) }}
+	textMethod = &method{
+		tagText,
+		func(v any) ([]byte, error) { return v.(textCoder).MarshalText() },
+		func(v any, data []byte) error { return v.(textCoder).UnmarshalText(data) },
+	}
+	binaryMethod = &method{
+		tagBinary,
+		func(v any) ([]byte, error) { return v.(binaryCoder).MarshalBinary() },
+		func(v any, data []byte) error { return v.(binaryCoder).UnmarshalBinary(data) },
+	}
+	gobMethod = &method{
+		tagGob,
+		func(v any) ([]byte, error) { return v.(gobCoder).GobEncode() },
+		func(v any, data []byte) error { return v.(gobCoder).GobDecode(data) },
+	}
+)
+
+// methodsOf returns the encodings of t. The first is the one that package json would use. The result is nil if
+// package json would call no method.
+func methodsOf(t reflect.Type) []*method {
+	var all []*method
+	if Implements[json.Marshaler](t) || Implements[json.Unmarshaler](t) ||
+		Implements[encoding.TextUnmarshaler](t) && !Implements[textCoder](t) {
+		all = append(all, jsonMethod)
+	}
+	if Implements[textCoder](t) {
+		all = append(all, textMethod)
+	}
+	if all != nil && Implements[binaryCoder](t) {
+		all = append(all, binaryMethod)
+	}
+	if all != nil && Implements[gobCoder](t) {
+		all = append(all, gobMethod)
+	}
+	return all
+}
+
+func (m *method) encode(v reflect.Value) (_ []byte, err error) {
+	defer Recover(&err)
+	return m.marshal(v.Addr().Interface())
+}
+
+// decode passes a copy of data to the method, because some methods keep their argument.
+func (m *method) decode(v reflect.Value, data []byte) (err error) {
+	defer Recover(&err)
+	return m.unmarshal(v.Addr().Interface(), bytes.Clone(data))
+}
+
+// withMethods encodes a value whose type encodes itself. The type's methods come first, because a later version of
+// the program may rely on them to read the data. But only decoding shows whether they give this value back.
+func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
+	rules := Rules{Level: identical, Shared: e.shared}
+	if e.command {
+		rules.Level = NoLoss
+	}
+	var first *method // the first that has encoded v
+	var firstData []byte
+	var firstErr error
+	for i, m := range t.methods {
+		decoded := t.zero()
+		data, err := m.encode(v)
+		if err == nil {
+			if first == nil {
+				first, firstData = m, data
+			}
+			err = m.decode(decoded, data)
+		}
+		if err != nil && e.command && i == 0 {
+			return err // programs validate commands in these methods
+		}
+		if err == nil {
+			_, err = rules.compare(t, v, decoded)
+		}
+		if err == nil {
+			e.methodData(m, v, data)
+			return nil
+		}
+		firstErr = cmp.Or(firstErr, err)
+	}
+	switch {
+	case t.complete:
+		e.buf = append(e.buf, tagPlain)
+		return e.plain(t, v)
+	case v.IsZero():
+		e.buf = append(e.buf, tagZero)
+	case first == nil || e.command:
+		return firstErr
+	default:
+		e.methodData(first, v, firstData) // the caller of Encode decides whether the difference matters
+	}
+	return nil
+}
+
+func (e *encoder) methodData(m *method, v reflect.Value, data []byte) {
+	if v.IsZero() {
+		e.buf = append(e.buf, tagEmpty)
+	}
+	e.bytes(m.tag, data)
+}
+
+// rawMessage encodes a json.RawMessage, whose methods would turn nil into null and remove spaces.
+func (e *encoder) rawMessage(v reflect.Value) error {
+	switch {
+	case v.IsNil():
+		e.buf = append(e.buf, tagZero)
+	case e.command && v.Len() > 0 && !json.Valid(v.Bytes()):
+		return errors.New("the json.RawMessage is not valid JSON")
+	default:
+		e.bytes(tagJSON, v.Bytes())
+	}
+	return nil
+}
+
+// withMethods decodes a value that was written by a method, or whose target has methods.
+func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
+	for _, m := range t.methods {
+		if m.tag == tag && tag != tagJSON {
+			data := d.bytes()
+			if d.err != nil {
+				return d.err
+			}
+			return m.decode(v, data)
+		}
+	}
+	return d.throughJSON(tag, t, v)
+}
+
+// throughJSON converts a value to JSON and decodes that, so that types can change as they could with package json.
+func (d *decoder) throughJSON(tag byte, t *typeInfo, v reflect.Value) error {
+	converter := jsonConverter{decoder: d, out: []byte{}}
+	if err := cmp.Or(converter.value(tag), d.err); err != nil {
+		return err
+	}
+	if t.typ == rawType {
+		v.SetBytes(converter.out)
+		return nil
+	}
+	return d.strictness.unmarshalJSON(converter.out, t, v)
+}

@@ -1,0 +1,84 @@
+package exact
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// The kinds of locations.
+const (
+	zoneUTC   = iota
+	zoneLocal // as in package json, it is a fixed zone on a machine whose local offset differs
+	zoneFixed
+	zoneNamed // from the time zone database
+)
+
+// appendTime appends the seconds since 1970, the nanoseconds, the offset and the kind of the location as varints,
+// and the name of the location. If portable is true, decoding needs no time zone database.
+func appendTime(b []byte, t time.Time, portable bool) []byte {
+	name, offset := t.Zone()
+	kind := zoneFixed
+	switch location := t.Location(); {
+	case location == time.UTC:
+		kind, name = zoneUTC, ""
+	case location == time.Local:
+		kind, name = zoneLocal, ""
+	case !portable && !isFixed(t):
+		kind, name = zoneNamed, location.String()
+	}
+	for _, n := range [...]int64{t.Unix(), int64(t.Nanosecond()), int64(offset), int64(kind)} {
+		b = binary.AppendVarint(b, n)
+	}
+	return append(b, name...)
+}
+
+// isFixed reports whether the location of t is like one from time.FixedZone.
+func isFixed(t time.Time) bool {
+	start, end := t.ZoneBounds()
+	name, _ := t.Zone()
+	return start.IsZero() && end.IsZero() && name == t.Location().String()
+}
+
+var locations sync.Map // from name to *time.Location
+
+func parseTime(data []byte) (time.Time, error) {
+	var numbers [4]int64
+	for i := range numbers {
+		x, n := binary.Varint(data)
+		if n <= 0 {
+			return time.Time{}, errMalformed
+		}
+		numbers[i], data = x, data[n:]
+	}
+	t, offset, name := time.Unix(numbers[0], numbers[1]), int(numbers[2]), string(data)
+	switch numbers[3] {
+	case zoneUTC:
+		return t.UTC(), nil
+	case zoneLocal:
+		if _, local := t.Zone(); local == offset {
+			return t, nil
+		}
+	case zoneNamed:
+		location, ok := locations.Load(name)
+		if !ok {
+			var err error
+			if location, err = time.LoadLocation(name); err != nil {
+				return t, fmt.Errorf("%w; import time/tzdata", err)
+			}
+			locations.Store(name, location)
+		}
+		return t.In(location.(*time.Location)), nil
+	}
+	return t.In(time.FixedZone(name, offset)), nil
+}
+
+// sameZone reports whether decoded has the time zone of original. Only the offset counts if that zone is local or
+// has no name.
+func sameZone(original, decoded time.Time) bool {
+	_, a := original.Zone()
+	_, b := decoded.Zone()
+	l := original.Location()
+	return a == b && (l == time.Local || l.String() == "" || l.String() == decoded.Location().String())
+}
