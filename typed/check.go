@@ -9,13 +9,21 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 var timeType = reflect.TypeFor[time.Time]()
 
-// implements reports whether a pointer to t implements I.
-func implements[I any](t reflect.Type) bool {
-	return reflect.PointerTo(t).Implements(reflect.TypeFor[I]())
+// embedded returns the index of an embedded field of t whose type matches. It returns -1 if there is none, or if t
+// is not a struct with further fields.
+func embedded(t reflect.Type, match func(reflect.Type) bool) int {
+	for i := 0; t.Kind() == reflect.Struct && t.NumField() > 1 && i < t.NumField(); i++ {
+		if f := t.Field(i); f.Anonymous && (match(f.Type) || f.Type.Kind() == reflect.Pointer && match(f.Type.Elem())) {
+			return i
+		}
+	}
+	return -1
 }
 
 // embedsTime reports whether t is a struct that embeds time.Time. Such a struct inherits the methods
@@ -45,7 +53,7 @@ type jsonCheck struct {
 // place describes the position of a value within the type that is checked.
 type place struct {
 	addressable bool // package json can call methods with a pointer receiver
-	made        bool // makeMaps reaches the value
+	made        bool // exact.MakeMaps reaches the value
 }
 
 func (c *jsonCheck) check(t reflect.Type, path string, at place) error {
@@ -56,8 +64,8 @@ func (c *jsonCheck) check(t reflect.Type, path string, at place) error {
 	c.outer = append(c.outer, t)
 	defer func() { c.outer = c.outer[:len(c.outer)-1] }()
 
-	marshals := implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t)
-	unmarshals := implements[json.Unmarshaler](t) || implements[encoding.TextUnmarshaler](t)
+	marshals := exact.Implements[json.Marshaler](t) || exact.Implements[encoding.TextMarshaler](t)
+	unmarshals := exact.Implements[json.Unmarshaler](t) || exact.Implements[encoding.TextUnmarshaler](t)
 	byValue := t.Implements(reflect.TypeFor[json.Marshaler]()) || t.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 	c.fallible = c.fallible || unmarshals && t != timeType
 	switch {
@@ -80,11 +88,11 @@ func (c *jsonCheck) check(t reflect.Type, path string, at place) error {
 	case reflect.Map:
 		key := reflect.Zero(t.Key())
 		_, isText := key.Interface().(encoding.TextMarshaler)
-		isText = isText && implements[encoding.TextUnmarshaler](t.Key())
+		isText = isText && exact.Implements[encoding.TextUnmarshaler](t.Key())
 		if !isText && key.Kind() != reflect.String && !key.CanInt() && !key.CanUint() {
 			return fmt.Errorf("%s has keys of type %v, which JSON can't encode; use strings or integers", path, t.Key())
 		}
-		c.fallible = c.fallible || implements[encoding.TextUnmarshaler](t.Key())
+		c.fallible = c.fallible || exact.Implements[encoding.TextUnmarshaler](t.Key())
 		return c.check(t.Elem(), path+"[]", place{})
 	case reflect.Interface:
 		return fmt.Errorf("%s is an interface, so JSON would lose the type of its value; "+
@@ -108,12 +116,15 @@ func (c *jsonCheck) checkFields(t reflect.Type, path string, at place, names map
 			err = c.checkFields(f.Type, path, at, names)
 		case !f.IsExported():
 			err = fmt.Errorf("%s is not exported, so JSON would lose it; export it, or tag it `json:\"-\"` if it may be lost", path)
+		case f.Type == reflect.TypeFor[Dropped]() && !strings.Contains(options, "omitzero"):
+			err = fmt.Errorf("%s is dropped; tag it `json:\",omitzero\"`, so that it is not written", path)
 		case names[cmp.Or(name, f.Name)]:
 			err = fmt.Errorf("%s has the same JSON name as another field, so one of them would be lost", path)
 		case c.isState && !at.made && f.Type.Kind() == reflect.Map && slices.Contains(strings.Split(options, ","), "omitempty"):
 			err = fmt.Errorf("%s is tagged omitempty, so an empty map would be nil after a snapshot; use omitzero", path)
 		default:
 			names[cmp.Or(name, f.Name)] = true
+			c.fallible = c.fallible || inlined // the fields behind an embedded pointer may be shadowed
 			err = c.check(f.Type, path, at)
 		}
 		if err != nil {
@@ -121,18 +132,6 @@ func (c *jsonCheck) checkFields(t reflect.Type, path string, at place, names map
 		}
 	}
 	return nil
-}
-
-// makeMaps sets v to an empty map if v is a map. If v is a struct, it does so for the exported fields.
-func makeMaps(v reflect.Value) {
-	switch {
-	case v.Kind() == reflect.Map && v.CanSet():
-		v.Set(reflect.MakeMap(v.Type()))
-	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			makeMaps(v.Field(i))
-		}
-	}
 }
 
 // isFlat reports whether a copy of a value of type t shares no mutable memory with the original.

@@ -32,13 +32,6 @@ type slotRecord[R any] struct {
 	outcome outcome[R]
 }
 
-// outcome is what the apply function has returned. It shares no memory with the state.
-type outcome[R any] struct {
-	isValue bool // the outcome is value, whose type is flat
-	value   R
-	stored  []byte // see storedResult; never changed
-}
-
 // sessionTable holds the sessions that were used most recently.
 type sessionTable[R any] struct {
 	byID      map[uint64]*session[R]
@@ -53,8 +46,8 @@ func (t *sessionTable[R]) last(id uint64, slot int) slotRecord[R] {
 	return slotRecord[R]{}
 }
 
-// add records the command with the sequence number seq.
-func (t *sessionTable[R]) add(e *envelope, seq uint64, o outcome[R]) {
+// add records the outcome of a command.
+func (t *sessionTable[R]) add(e *envelope, o outcome[R]) {
 	s := t.byID[e.session]
 	if s == nil {
 		if len(t.byID) == maxSessions {
@@ -66,7 +59,7 @@ func (t *sessionTable[R]) add(e *envelope, seq uint64, o outcome[R]) {
 	if missing := e.slot + 1 - len(s.slots); missing > 0 {
 		s.slots = append(s.slots, make([]slotRecord[R], missing)...)
 	}
-	s.lastSeq, s.slots[e.slot] = seq, slotRecord[R]{e.number, o}
+	s.lastSeq, s.slots[e.slot] = o.seq, slotRecord[R]{e.number, o}
 }
 
 func (t *sessionTable[R]) removeOldest() {

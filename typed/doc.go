@@ -31,18 +31,24 @@
 // # The types
 //
 // The state begins as its zero value, except that maps in its exported fields are empty instead of
-// nil. It is kept in memory. No two pointers, maps or slices in it may refer to the same memory,
-// because a snapshot would restore them as separate copies.
+// nil. It is kept in memory. [Start] refuses types of which JSON would lose a part, such as unexported
+// fields and interfaces. In commands, strings must be valid UTF-8 and numbers finite.
 //
-// Values are encoded by their methods MarshalBinary and UnmarshalBinary if they have them, and
-// otherwise by [Options.Codec] or as JSON. [Start] refuses types of which JSON would lose a part,
-// such as unexported fields and interfaces. With JSON, strings must be valid UTF-8 and numbers
-// finite. While the state can't be encoded, the members take no snapshots, and Why of the node says so.
+// Values are encoded by their methods MarshalBinary and UnmarshalBinary if they have them, otherwise by
+// [Options.Codec], and by default in a binary encoding that is exact; see [Feature]. Like package json, it
+// uses the JSON names of fields, leaves out those tagged `json:"-"`, and calls MarshalJSON and MarshalText.
+// Unlike JSON, it keeps nil and empty apart, keeps time zones and equal pointers in the state, and encodes the
+// fields of a value whose methods would not give it back.
+//
+// Each snapshot is decoded and compared with the state before it replaces the log. After a difference the member
+// keeps its log, and Why of the node names the field. Unexported fields are compared too, unless they are tagged
+// `json:"-"`, their struct has an Equal method, or the state has a Hash method.
 //
 // These methods are optional:
 //
 //	func (s *State) Clone() *State
 //	func (s *State) Hash() (uint64, error)
+//	func (s *State) Topics(Command, Result) []string // see Replica.WaitFor
 //	func (c Command) MinVersion() int
 //
 // Clone returns a copy that later commands don't change. With it, snapshots are written and hashes
@@ -60,10 +66,10 @@
 // older member remains. To change what an existing command does, test [Info.Version].
 //
 // A new version may add fields to all three types. Older members ignore such a field while it is
-// empty: while its JSON has no other values than null, false, 0, "" and the zero time. Tag a field
-// omitzero if its zero value is encoded differently. A member stops, and continues after an upgrade,
-// if a command or a snapshot needs a later version or has an unknown field that is not empty; see
-// also [ErrUnknownCommand]. Other encodings than JSON must refuse unknown data themselves.
+// empty; tag it omitzero. A member stops, and continues after an upgrade, if a command or a snapshot needs a later
+// version, or if a later version has accepted a command that this member doesn't understand.
 //
-// Never remove or rename a field of a command, because the log is applied again after a restart.
+// A member refuses a snapshot with data that its types have no place for, and the error names the field. See
+// [Migrate] to convert a state, and [Dropped] to discard a field. Never remove or rename a field of a command,
+// because the log is applied again after a restart.
 package typed

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
-	"strings"
 	"sync"
+
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // Codec encodes states, commands and results. Its methods get a pointer to the value, and may be
@@ -19,27 +19,29 @@ type Codec interface {
 	Unmarshal(data []byte, v any) error
 }
 
-// coder encodes the values of one type.
+// coder encodes the values of one type as format 1 does: with the program's own encoding, or as JSON.
 type coder struct {
 	codec Codec // nil: JSON
 
+	exact    bool // format 2 uses package exact instead
 	plain    bool // the exported fields show the whole value; see checkJSON
-	fallible bool // decoding may fail for data that the same program has encoded
+	fallible bool // decoding may fail for data that the same program has encoded, or give another value
 }
 
 // newCoder returns the coder for t, or an error if values of t would lose data.
 func newCoder(t reflect.Type, codec Codec, isState bool) (coder, error) {
 	fallible, err := checkJSON(t, isState)
 	c := coder{codec: codec, plain: err == nil, fallible: true}
-	marshals, unmarshals := implements[encoding.BinaryMarshaler](t), implements[encoding.BinaryUnmarshaler](t)
+	marshals, unmarshals := exact.Implements[encoding.BinaryMarshaler](t), exact.Implements[encoding.BinaryUnmarshaler](t)
 	switch {
 	case marshals && unmarshals && !embedsTime(t):
-		c.codec = binaryCodec{}
+		// Methods that are promoted from an embedded field ignore the other fields.
+		c.codec, c.exact = binaryCodec{}, c.plain && embedded(t, exact.Implements[encoding.BinaryMarshaler]) >= 0
 	case codec != nil:
 	case marshals != unmarshals:
 		return c, fmt.Errorf("%v must have both MarshalBinary and UnmarshalBinary, or neither", t)
 	default:
-		c.fallible = fallible
+		c.exact, c.fallible = true, fallible
 		return c, err
 	}
 	return c, nil
@@ -57,49 +59,38 @@ func (binaryCodec) Unmarshal(data []byte, v any) error {
 }
 
 // encode returns the encoding of the value that v points to.
-func (c coder) encode(v any) ([]byte, error) {
+func (c coder) encode(v any) (_ []byte, err error) {
+	defer exact.Recover(&err)
 	if c.codec != nil {
 		return c.codec.Marshal(v)
 	}
 	return json.Marshal(v)
 }
 
-// decode decodes data into the value that v points to. It ignores unknown JSON fields. The
-// value doesn't refer to data afterwards.
-func (c coder) decode(data []byte, v any) error {
+// decode decodes data into the value that v points to. The value doesn't refer to data afterwards.
+// The strictness applies only to JSON.
+func (c coder) decode(data []byte, v any, s exact.Strictness) (err error) {
+	defer exact.Recover(&err)
 	switch c.codec.(type) {
 	case nil:
-		return json.Unmarshal(data, v)
+		if s == exact.TrustMethods && decodeKnownFields(data, v) {
+			return nil
+		}
+		return exact.UnmarshalJSON(data, v, s)
 	case binaryCodec: // UnmarshalBinary must copy what it keeps
 		return c.codec.Unmarshal(data, v)
 	}
 	return c.codec.Unmarshal(bytes.Clone(data), v)
 }
 
-// decodeAll is like decode, but returns an error for an unknown JSON field that is not empty.
-// An empty field is ignored, because a later version of the program writes its new fields before it uses them.
-func (c coder) decodeAll(data []byte, v any) error {
-	if c.codec != nil {
-		return c.decode(data, v)
-	}
-	if decodeKnownFields(data, v) {
-		return nil
-	}
-	if err := json.Unmarshal(data, v); err != nil {
+// checkLoss returns an error unless data decodes to a value that has all the data of v.
+func checkLoss[T any](c coder, v *T, data []byte) error {
+	decoded := new(T)
+	if err := c.decode(data, decoded, exact.TrustMethods); err != nil {
 		return err
 	}
-	kept, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	var before, after any
-	if err := errors.Join(json.Unmarshal(data, &before), json.Unmarshal(kept, &after)); err != nil {
-		return err
-	}
-	if path, lost := lostField(before, after); lost {
-		return fmt.Errorf("unknown field %q", strings.TrimPrefix(path, "."))
-	}
-	return nil
+	_, err := exact.Rules{Level: exact.NoLoss}.Compare(v, decoded)
+	return err
 }
 
 // strictDecoder is a reusable JSON decoder that refuses unknown fields.
@@ -133,38 +124,6 @@ func decodeKnownFields(data []byte, v any) bool {
 	}
 	return true
 }
-
-// lostField compares two decoded JSON documents. It returns the path of a non-empty value that is in
-// before, but not in after.
-func lostField(before, after any) (path string, lost bool) {
-	switch before := before.(type) {
-	case map[string]any:
-		fields, _ := after.(map[string]any)
-		for name, value := range before {
-			if path, lost := lostField(value, fields[name]); lost {
-				return "." + name + path, true
-			}
-		}
-	case []any:
-		elements, _ := after.([]any)
-		for i, value := range before {
-			var kept any
-			if i < len(elements) {
-				kept = elements[i]
-			}
-			if path, lost := lostField(value, kept); lost {
-				return fmt.Sprintf("[%d]%s", i, path), true
-			}
-		}
-	case nil:
-	default:
-		return "", after == nil && !reflect.ValueOf(before).IsZero() && before != zeroTimeJSON
-	}
-	return "", false
-}
-
-// zeroTimeJSON is the encoding of the zero time.Time.
-const zeroTimeJSON = "0001-01-01T00:00:00Z"
 
 // replacedInvalidUTF8 reports whether json.Marshal has replaced bytes of a string while it
 // produced data. Marshal writes \ufffd for an invalid byte, but doesn't escape a real U+FFFD.

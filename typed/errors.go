@@ -2,7 +2,6 @@ package typed
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/musterhq/muster"
 )
@@ -12,21 +11,20 @@ var (
 	// ErrRejected means that the apply function returned an error for the command. The error
 	// that [Replica.Submit] returns has the text of that error, and wraps it.
 	//
-	// A repeated command gets a copy of the first error. The copy holds only the texts of that error
-	// and of the errors that it wraps. So errors.Is matches any error with one of these texts, and
-	// errors.As finds nothing.
+	// A command that is repeated with its key, or whose outcome reaches the member in a snapshot, gets a copy of
+	// that error. errors.Is matches any error with the text of that error or of one that it wraps. errors.As finds
+	// these errors too, up to 16 KiB each, unless they have a field that can't be encoded, such as an interface.
 	ErrRejected = errors.New("command rejected")
 
 	// ErrUnknownCommand is for the apply function to return, before it changes the state, for a
-	// command that it doesn't know. If a member with a later application version has submitted
-	// the command, this member stops, because other members may have applied the command.
-	// Otherwise the command is rejected.
+	// command that it doesn't know. The command is rejected. Only if a member with a later application version has
+	// submitted and applied the command, this member stops, because their states would differ.
 	ErrUnknownCommand = errors.New("unknown command")
 
 	// ErrPanicked means that the apply function panicked. The members log the stack and continue
 	// with the state as the function left it, because a command that stopped one member would stop
-	// all, at every start. If a member with a later application version has submitted the command,
-	// this member stops instead. Such an error is also an ErrRejected.
+	// all, at every start. As with ErrUnknownCommand, this member stops only if a later application version
+	// has applied the command without a panic. Such an error is also an ErrRejected.
 	ErrPanicked = errors.New("the apply function panicked")
 
 	// ErrKeyReused means that the idempotency key was used for a different command before. The
@@ -37,47 +35,6 @@ var (
 	// available: it can't be encoded, or it was dropped because of [Options.MaxResultBytes].
 	ErrResultLost = errors.New("the command was applied, but its result is lost")
 )
-
-// rejection is an error of the apply function.
-type rejection struct {
-	err   error    // nil in a copy
-	texts []string // of err, and then of all errors that err wraps
-}
-
-// maxTexts limits the number of wrapped errors that a rejection records.
-const maxTexts = 16
-
-func newRejection(err error) *rejection {
-	r := &rejection{err: err}
-	r.record(err)
-	return r
-}
-
-func (r *rejection) record(err error) {
-	if err == nil || len(r.texts) == maxTexts {
-		return
-	}
-	r.texts = append(r.texts, err.Error())
-	r.record(errors.Unwrap(err))
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		for _, e := range joined.Unwrap() {
-			r.record(e)
-		}
-	}
-}
-
-func (r *rejection) Error() string { return r.texts[0] }
-
-func (r *rejection) Unwrap() error { return r.err }
-
-// Is compares texts if r is a copy, because an error has no other identity that is the same in
-// another process. An application's error may have the same text as one of muster's by chance.
-func (r *rejection) Is(target error) bool {
-	if target == ErrRejected {
-		return true
-	}
-	return r.err == nil && slices.Contains(r.texts, target.Error()) && !slices.Contains(nodeErrors, target)
-}
 
 // nodeErrors are the errors of muster that a submission may return.
 var nodeErrors = []error{

@@ -8,26 +8,42 @@ import (
 	"time"
 )
 
-// commandFormat is the version of the format of a command in the log:
+// The versions of the formats of commands and snapshots. Format 2 replaces JSON by package exact, and needs
+// [Feature]. An entry in the log has these fields:
 //
 //	CRC-32C of the rest (4 bytes), format, kind, program, version, time (8 bytes), retryAfter,
 //	kindSession: session (8 bytes), slot, number
 //	kindKey:     key (16 bytes), digest (8 bytes), window, maxKeys
-//	the encoded command
+//	the encoded command, or a report
 //
 // Numbers with a stated size are big-endian, and the others are uvarints. Later formats must
 // begin with the checksum and the format too. A command in a later format stops the member, and other
 // bytes that were passed to Node.Propose must not. The checksum tells the two apart.
-const commandFormat = 1
-
 const (
-	kindSession = 1
-	kindKey     = 2
+	format1 = 1
+	format2 = 2
 )
+
+// The kinds of entries. muster 0.3.0 knows the first two, and skips the others in format 1.
+const (
+	kindSession   = 1
+	kindKey       = 2
+	kindResetTime = 3 // only in format 2
+	kindReport    = 4 // this kind and the following ones are explained in report.go
+	kindQuery     = 5
+	kindDismiss   = 6
+)
+
+// reportedFlag is set in the byte of the kind if envelope.reported is true, and a zero byte follows. That is
+// a longer form of the same uvarint, so muster 0.3.0 can read it.
+const reportedFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.
 type envelope struct {
-	kind    uint64
+	kind     uint64
+	exact    bool // the entry has format 2
+	reported bool // the submitting member returns no result before the log has a report of it
+
 	program int   // application version of the member that has submitted the command
 	version int   // application version that the cluster required at that time
 	time    int64 // that member's clock, in nanoseconds since 1970
@@ -49,7 +65,7 @@ type envelope struct {
 }
 
 // maxEnvelope is an upper bound of the bytes that an envelope adds to a command.
-const maxEnvelope = 4 + 2 + 8 + 16 + 8 + 5*binary.MaxVarintLen64
+const maxEnvelope = 4 + 3 + 8 + 16 + 8 + 5*binary.MaxVarintLen64
 
 var (
 	errMalformed   = errors.New("the data was not written by package typed")
@@ -58,13 +74,21 @@ var (
 
 func (e *envelope) encode() []byte {
 	var head [maxEnvelope]byte
-	b := appendUvarints(head[:4], commandFormat, e.kind, uint64(e.program), uint64(e.version))
+	b := append(head[:4], format1, byte(e.kind))
+	if e.exact {
+		b[4] = format2
+	}
+	if e.reported {
+		b = append(b[:5], b[5]|reportedFlag, 0)
+	}
+	b = appendUvarints(b, uint64(e.program), uint64(e.version))
 	b = binary.BigEndian.AppendUint64(b, uint64(e.time))
 	b = appendUvarints(b, e.retryAfter)
-	if e.kind == kindSession {
+	switch e.kind {
+	case kindSession:
 		b = binary.BigEndian.AppendUint64(b, e.session)
 		b = appendUvarints(b, uint64(e.slot), e.number)
-	} else {
+	case kindKey:
 		b = binary.BigEndian.AppendUint64(append(b, e.key[:]...), e.digest)
 		b = appendUvarints(b, uint64(e.window), uint64(e.maxKeys))
 	}
@@ -80,9 +104,10 @@ func (e *envelope) decode(data []byte) error {
 	}
 	r := reader{data: data[4:]}
 	format := r.uvarint()
-	if format > commandFormat {
+	if format > format2 {
 		return errLaterFormat
 	}
+	e.exact, e.reported = format == format2, len(r.data) > 0 && r.data[0]&reportedFlag != 0
 	e.kind, e.program, e.version = r.uvarint(), r.upTo(math.MaxInt), r.upTo(math.MaxInt)
 	e.time, e.retryAfter = int64(r.fixed()), r.uvarint()
 	switch e.kind {
@@ -91,10 +116,11 @@ func (e *envelope) decode(data []byte) error {
 	case kindKey:
 		copy(e.key[:], r.next(len(e.key)))
 		e.digest, e.window, e.maxKeys = r.fixed(), time.Duration(r.uvarint()), r.upTo(math.MaxInt)
+	case kindResetTime, kindReport, kindQuery, kindDismiss:
 	default:
 		return errMalformed
 	}
-	if r.failed || format != commandFormat || e.window < 0 {
+	if r.failed || format == 0 || e.window < 0 {
 		return errMalformed
 	}
 	e.command = r.data
@@ -163,26 +189,3 @@ func (r *reader) fixed() uint64 {
 
 // bytes reads what appendBytes wrote.
 func (r *reader) bytes() []byte { return r.next(r.count(1)) }
-
-// A stored outcome is empty if it is lost. Otherwise it begins with one of these bytes.
-const (
-	storedResult    = 1 // followed by the encoded result
-	storedRejection = 2 // followed by the texts of the rejection, each with its length
-)
-
-func (r *rejection) store() []byte {
-	b := []byte{storedRejection}
-	for _, text := range r.texts {
-		b = appendBytes(b, text)
-	}
-	return b
-}
-
-// loadRejection returns a copy of the rejection with the encoded texts.
-func loadRejection(texts []byte) error {
-	var copied rejection
-	for r := (reader{data: texts}); len(r.data) > 0 || len(copied.texts) == 0; {
-		copied.texts = append(copied.texts, string(r.bytes()))
-	}
-	return &copied
-}

@@ -1,14 +1,16 @@
 package typed
 
 import (
+	"bytes"
 	"encoding"
 	"encoding/json"
-	"errors"
 	"hash/crc32"
 	"math"
 	"reflect"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // A hasher hashes a value by reflection. The hash doesn't depend on the order of maps or of
@@ -20,10 +22,12 @@ type hasher struct {
 	// unordered makes the hash of a value that encodes itself depend only on how often each byte
 	// occurs, because such a value may write a map in any order.
 	unordered bool
+	shallow   bool // leave out what is deeper than shallowDepth
 
 	partial bool // a part of the value was left out
+	endless bool // the value refers to itself or is too deep, and the hash is invalid
 	depth   int
-	err     error
+	outer   map[reflect.Value]bool // the values below shallowDepth that are being hashed
 }
 
 const (
@@ -33,8 +37,10 @@ const (
 	pauseBudget = 100_000
 	// bytesPerElement is the number of bytes of a string that count as one element.
 	bytesPerElement = 256
-	// maxDepth is the depth at which hashing stops, in case a value refers to itself.
+	// maxDepth is the depth at which hashing gives up.
 	maxDepth = 100_000
+	// shallowDepth is the depth from which a hasher looks for cycles.
+	shallowDepth = 24
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -78,16 +84,23 @@ func share(budget, n int) int {
 // hash returns the hash of v. It visits about budget elements of maps and slices at most. The choice
 // of these elements depends only on v, so that all members visit the same.
 func (h *hasher) hash(v reflect.Value, budget int) uint64 {
-	if !v.IsValid() || h.err != nil {
+	if !v.IsValid() || h.endless || h.shallow && h.depth == shallowDepth {
 		return 0
 	}
-	if h.depth++; h.depth > maxDepth {
-		h.err = errors.New("the value refers to itself")
-	}
+	h.depth++
 	defer func() { h.depth-- }()
+	if h.depth > shallowDepth && v.CanAddr() {
+		if h.outer == nil {
+			h.outer = map[reflect.Value]bool{}
+		}
+		h.endless, h.outer[v] = h.outer[v] || h.depth > maxDepth, true
+		defer delete(h.outer, v)
+	}
 	layout := layoutOf(v.Type())
 	if layout.encodesItself && v.CanInterface() {
-		return h.hashEncoded(v, budget)
+		if sum, ok := h.hashEncoded(v, layout, budget); ok {
+			return sum
+		}
 	}
 	switch {
 	case v.CanInt():
@@ -170,7 +183,7 @@ func (h *hasher) hashMap(v reflect.Value, budget int) uint64 {
 	}
 	budget = share(budget, v.Len())
 	key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-	for entry := v.MapRange(); entry.Next(); {
+	for entry := v.MapRange(); !h.endless && entry.Next(); {
 		key.SetIterKey(entry)
 		value.SetIterValue(entry)
 		sum += mix(h.hash(key, budget), h.hash(value, budget))
@@ -179,8 +192,9 @@ func (h *hasher) hashMap(v reflect.Value, budget int) uint64 {
 }
 
 // hashEncoded hashes a value by its own encoding. Its fields may differ between equal values,
-// as those of a balanced tree do.
-func (h *hasher) hashEncoded(v reflect.Value, budget int) uint64 {
+// as those of a balanced tree do. It returns false if the fields must be hashed instead, because the value can't be
+// encoded, or because its encoding is only that of an embedded field.
+func (h *hasher) hashEncoded(v reflect.Value, l *layout, budget int) (sum uint64, ok bool) {
 	if !v.CanAddr() {
 		addressable := reflect.New(v.Type()).Elem()
 		addressable.Set(v)
@@ -188,44 +202,60 @@ func (h *hasher) hashEncoded(v reflect.Value, budget int) uint64 {
 	}
 	if t, ok := v.Addr().Interface().(*time.Time); ok {
 		if t.IsZero() {
-			return 0
+			return 0, true
 		}
-		return mix(uint64(t.Unix()), uint64(t.Nanosecond()))
+		return mix(uint64(t.Unix()), uint64(t.Nanosecond())), true
+	}
+	if _, isRaw := v.Addr().Interface().(*json.RawMessage); isRaw && h.unordered {
+		return 0, false // nil and null have the same encoding
 	}
 	if budget != unlimited && remaining(v, max(budget, 1000)) < 0 {
 		h.partial = true
-		return 0
+		return 0, true
 	}
 	if !h.unordered && v.IsZero() {
-		return 0
+		return 0, true
 	}
-	var data []byte
-	var err error
-	switch m := v.Addr().Interface().(type) {
-	case json.Marshaler, encoding.TextMarshaler:
-		if binary, ok := m.(encoding.BinaryMarshaler); ok && h.depth == 1 { // as in newCoder
-			data, err = binary.MarshalBinary()
-		} else {
-			data, err = json.Marshal(m)
+	data, err := h.encode(v)
+	if err != nil {
+		return 0, false
+	}
+	if l.embedded >= 0 {
+		if inner, err := h.encode(reflect.Indirect(v.Field(l.embedded))); err == nil && bytes.Equal(inner, data) {
+			return 0, false
 		}
-	case encoding.BinaryMarshaler:
-		data, err = m.MarshalBinary()
 	}
-	h.err = errors.Join(h.err, err)
 	if !h.unordered {
-		return hashBytes(data)
+		return hashBytes(data), true
 	}
 	var counts [256]uint64
 	for _, b := range data {
 		counts[b]++
 	}
-	var sum uint64
 	for b, n := range counts {
 		if n > 0 {
 			sum += mix(uint64(b), n)
 		}
 	}
-	return sum
+	return sum, true
+}
+
+// encode returns the encoding of an addressable value that encodes itself.
+func (h *hasher) encode(v reflect.Value) (_ []byte, err error) {
+	defer exact.Recover(&err)
+	binary, isBinary := v.Addr().Interface().(encoding.BinaryMarshaler)
+	switch m := v.Addr().Interface().(type) {
+	case json.Marshaler, encoding.TextMarshaler:
+		if !isBinary || h.depth > 1 { // as in newCoder
+			return json.Marshal(m)
+		}
+	}
+	return binary.MarshalBinary()
+}
+
+func encodesItself(t reflect.Type) bool {
+	return exact.Implements[json.Marshaler](t) || exact.Implements[encoding.TextMarshaler](t) ||
+		exact.Implements[encoding.BinaryMarshaler](t)
 }
 
 // remaining subtracts the size of v in elements from budget. It stops when the result is negative.
@@ -261,6 +291,7 @@ func remaining(v reflect.Value, budget int) int {
 // layout is what a hasher needs to know about a type.
 type layout struct {
 	encodesItself bool
+	embedded      int     // index of an embedded field that encodes itself, or -1
 	fields        []field // the fields that are encoded
 	containers    int     // the number of those that may hold any number of elements
 }
@@ -276,9 +307,7 @@ func layoutOf(t reflect.Type) *layout {
 	if l, ok := layouts.Load(t); ok {
 		return l.(*layout)
 	}
-	l := &layout{
-		encodesItself: implements[json.Marshaler](t) || implements[encoding.TextMarshaler](t) || implements[encoding.BinaryMarshaler](t),
-	}
+	l := &layout{encodesItself: encodesItself(t), embedded: embedded(t, encodesItself)}
 	for i := 0; t.Kind() == reflect.Struct && i < t.NumField(); i++ {
 		f := t.Field(i)
 		if f.Tag.Get("json") == "-" || !f.IsExported() && (!f.Anonymous || f.Type.Kind() != reflect.Struct) {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -76,11 +75,10 @@ func run[S, C, R any](m *machine[S, C, R], e envelope) (zero R, err error) {
 	switch r := m.Apply(e.encode()).(type) {
 	case nil:
 		return zero, nil
-	case response[R]:
-		if r.err != nil {
-			return zero, r.err
-		}
-		return m.result(r.outcome)
+	case outcome[R]:
+		return m.result(r)
+	case *heldEntry:
+		return zero, errPaused
 	case error:
 		return zero, r
 	}
@@ -215,7 +213,7 @@ func TestWrongClockNeitherExpiresKeysNorTurnsTimeBack(t *testing.T) {
 }
 
 func TestKeyOutlivesItsResult(t *testing.T) {
-	small, large := newCounts(t, Options{MaxResultBytes: 4}), newCounts(t, Options{})
+	small, large := newCounts(t, Options{MaxResultBytes: 6}), newCounts(t, Options{})
 	for key := range byte(3) {
 		want(t, small, withKey(key, 0), 1, nil)
 		want(t, large, withKey(key, 0), 1, nil)
@@ -228,17 +226,16 @@ func TestKeyOutlivesItsResult(t *testing.T) {
 }
 
 func TestResultThatCannotBeEncodedIsLost(t *testing.T) {
-	m := newReplica(t, func(*struct{}, count, Info) ([]float64, error) { return []float64{math.NaN()}, nil }, Options{}).machine
+	m := newReplica(t, func(*struct{}, count, Info) ([]panicking, error) { return []panicking{{n: 1}}, nil }, Options{}).machine
 	if _, err := run(m, inSession(1, "a")); !errors.Is(err, ErrResultLost) {
 		t.Errorf("got %v", err)
 	}
-	panics := newReplica(t, func(*struct{}, count, Info) ([]panicking, error) { return []panicking{{}}, nil }, Options{}).machine
-	if _, err := run(panics, inSession(1, "a")); !errors.Is(err, ErrResultLost) {
-		t.Errorf("after a panic: got %v", err)
-	}
 }
 
-type panicking struct{ oneWay }
+type panicking struct {
+	oneWay
+	n int
+}
 
 func (panicking) MarshalJSON() ([]byte, error) { panic("a bug") }
 
@@ -251,7 +248,7 @@ func TestCopyOfARejectionIsNoErrorOfMuster(t *testing.T) {
 	}
 }
 
-func TestMemberStopsOnlyAtCommandsThatOthersMayApply(t *testing.T) {
+func TestMemberStopsOnlyAtCommandsThatOthersHaveApplied(t *testing.T) {
 	for _, c := range []struct {
 		program, version int
 		command          string
@@ -271,11 +268,17 @@ func TestMemberStopsOnlyAtCommandsThatOthersMayApply(t *testing.T) {
 	} {
 		e := inSession(1, "")
 		e.program, e.version, e.command = c.program, c.version, []byte(c.command)
-		if _, err := run(newCounts(t, Options{AppVersion: 1}), e); !errors.Is(err, c.err) {
+		m := newCounts(t, Options{AppVersion: 1})
+		_, err := run(m, e)
+		if errors.Is(err, errPaused) {
+			applied := report{kind: kindReport, first: 1, last: 1}
+			_, err = run(m, *applied.envelope())
+		}
+		if !errors.Is(err, c.err) {
 			t.Errorf("%+v: got %v", c, err)
 		}
 	}
-	later := []byte{0, 0, 0, 0, commandFormat + 1}
+	later := []byte{0, 0, 0, 0, format2 + 1}
 	if err := new(envelope).decode(withChecksum(later)); !errors.Is(err, errLaterFormat) {
 		t.Errorf("a later format: %v", err)
 	}
@@ -305,7 +308,7 @@ func TestOldMemberLoadsASnapshotUntilANewFieldIsUsed(t *testing.T) {
 	if err := load(1); err == nil || !strings.Contains(err.Error(), "Notes") {
 		t.Errorf("the field is used: %v", err)
 	}
-	if err := load(3); err != nil {
+	if err := load(3); err == nil || !strings.Contains(err.Error(), "Notes") {
 		t.Errorf("a later version has removed the field: %v", err)
 	}
 	clear(v2.contents.state.Notes)
@@ -333,7 +336,7 @@ func TestCodec(t *testing.T) {
 	var e envelope
 	for key := range byte(20) {
 		e = withKey(key, 0)
-		e.command, _ = m.encodeCommand(&count{string([]byte{0xff, key})})
+		m.encodeCommand(&e, &count{string([]byte{0xff, key})})
 		want(t, m, e, 1, nil)
 	}
 	if err := loaded.Load(bytes.NewReader(saved(t, m))); err != nil || hashOf(t, loaded) != hashOf(t, m) {
@@ -358,7 +361,7 @@ func TestCommandThatWouldStopAllMembersIsNotSubmitted(t *testing.T) {
 func TestFormatsStay(t *testing.T) {
 	m := newCounts(t, Options{AppVersion: 3})
 	a, b := inSession(1, "a"), withKey(7, 9)
-	b.digest, _ = m.digest(&count{"7"}, nil)
+	b.digest = m.digest(&count{"7"}, nil)
 	b.program, b.version, b.retryAfter = 3, 2, 1
 	want(t, m, a, 1, nil)
 	want(t, m, b, 1, nil)
@@ -398,6 +401,9 @@ func FuzzCommand(f *testing.F) {
 		if m.contents.seq > 1 && sealed[5] == kindSession {
 			t.Error("applied twice")
 		}
+		if m.isPaused() {
+			return
+		}
 		if err := newCounts(t, Options{}).Load(bytes.NewReader(saved(t, m))); err != nil {
 			t.Error(err)
 		}
@@ -408,8 +414,9 @@ func FuzzSnapshot(f *testing.F) {
 	random, m := rand.New(rand.NewPCG(1, 0)), newCounts(f, Options{})
 	for i := range 100 {
 		run(m, randomEnvelope(random, i))
+		m.format.required.Store(i%2 == 0)
 		data := saved(f, m)
-		if _, err := m.load(data[:random.IntN(len(data))]); err == nil {
+		if _, err := m.load(bytes.NewReader(data[:random.IntN(len(data))])); err == nil {
 			f.Error("an incomplete snapshot was loaded")
 		}
 		data[random.IntN(len(data))] = byte(random.Uint32())
@@ -420,6 +427,7 @@ func FuzzSnapshot(f *testing.F) {
 		if m.Load(bytes.NewReader(data)) != nil {
 			return
 		}
+		m.format.required.Store(true) // JSON can't encode all that it can decode
 		if err := again.Load(bytes.NewReader(saved(t, m))); err != nil || hashOf(t, again) != hashOf(t, m) {
 			t.Errorf("the hash differs after Save and Load, %v", err)
 		}
@@ -448,4 +456,31 @@ func TestEncodedCommandsReachApply(t *testing.T) {
 			t.Errorf("got the sum %d from %v", *sum, infos)
 		}
 	})
+}
+
+type (
+	takenError  struct{ Owner string }
+	hiddenError struct{ owner string }
+)
+
+func (e *takenError) Error() string { return e.Owner }
+func (e hiddenError) Error() string { return e.owner }
+
+func TestRetryKeepsTheTypeOfAnError(t *testing.T) {
+	reject := func(*int, count, Info) (int, error) {
+		return 0, fmt.Errorf("%w, %w", &takenError{"a"}, hiddenError{"b"})
+	}
+	m := newReplica(t, reject, Options{}).machine
+	for _, after := range []string{"nothing", "a retry", "a snapshot"} {
+		if after == "a snapshot" {
+			m.Load(bytes.NewReader(saved(t, m)))
+		}
+		_, err := run(m, inSession(1, "a"))
+		if taken, ok := errors.AsType[*takenError](err); !ok || taken.Owner != "a" {
+			t.Errorf("after %s: got %v", after, taken)
+		}
+		if hidden, _ := errors.AsType[hiddenError](err); hidden.owner != "b" {
+			t.Errorf("after %s: got %+v", after, hidden)
+		}
+	}
 }

@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/typed/internal/exact"
 )
 
 // program holds the arguments of New, and the coders and properties that are derived from the types.
@@ -18,8 +20,11 @@ type program[S, C, R any] struct {
 	states, commands, results coder
 	flatResults               bool        // see isFlat
 	clone                     func(*S) *S // nil if the state has no Clone method
+	hashes                    bool        // the state has a Hash method
 
-	warnedPartial atomic.Bool
+	format formatChoice
+
+	warnedPartial, hashFails atomic.Bool
 }
 
 func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*program[S, C, R], error) {
@@ -46,11 +51,11 @@ func newProgram[S, C, R any](apply func(*S, C, Info) (R, error), opt Options) (*
 	case interface{ Clone() S }:
 		p.clone = func(s *S) *S { return new(any(s).(interface{ Clone() S }).Clone()) }
 	}
-	hashes := implements[interface{ Hash() uint64 }](state) || implements[interface{ Hash() (uint64, error) }](state)
-	return p, errors.Join(errs[0], errs[1], errs[2],
+	p.hashes = exact.Implements[interface{ Hash() uint64 }](state) || exact.Implements[interface{ Hash() (uint64, error) }](state)
+	return p, errors.Join(errs[0], errs[1], errs[2], opt.Migration.check(state, opt.AppVersion, opt.Codec),
 		checkMethod(state, "Clone", p.clone != nil, fmt.Sprintf("Clone() *%v", state)),
-		checkMethod(state, "Hash", hashes, "Hash() (uint64, error)"),
-		checkMethod(command, "MinVersion", implements[versioned](command), "MinVersion() int"))
+		checkMethod(state, "Hash", p.hashes, "Hash() (uint64, error)"),
+		checkMethod(command, "MinVersion", exact.Implements[versioned](command), "MinVersion() int"))
 }
 
 // checkMethod returns an error if t has the named method with a wrong signature, so that it would never be called.
@@ -78,68 +83,45 @@ func minVersion[C any](command *C) int {
 	return 0
 }
 
-// encodeCommand returns an encoding of the command that this program can decode. Members stop at
-// a command that they can't decode, so such a command must never get into the log.
-func (p *program[S, C, R]) encodeCommand(command *C) ([]byte, error) {
-	data, err := p.commands.encode(command)
-	switch {
-	case err != nil:
-	case p.commands.codec == nil && !p.commands.fallible && replacedInvalidUTF8(data):
-		err = errors.New("a string is not valid UTF-8; use []byte for binary data")
-	case p.commands.fallible:
-		err = p.commands.decodeAll(data, new(C))
+// encodeCommand sets the command of e, in the encoding that e.exact selects. It may use the memory of e.command.
+// Members stop at a command that they can't decode, so such a command must never get into the log.
+func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
+	c := p.commands
+	if e.exact {
+		if e.command, err = exact.AppendCommand(e.command[:0], command); err == nil && c.fallible {
+			err = exact.Unmarshal(e.command, new(C), exact.TrustMethods)
+		}
+	} else if e.command, err = c.encode(command); err == nil && (c.fallible || replacedInvalidUTF8(e.command)) {
+		err = checkLoss(c, command, e.command)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("encode the command: %w", err)
+		return fmt.Errorf("encode the command: %w", err)
 	}
-	return data, nil
+	return nil
+}
+
+// decodeCommand decodes the command of e into a zero value.
+func (p *program[S, C, R]) decodeCommand(e *envelope, command *C) error {
+	strictness := exact.TrustMethods
+	if e.program > p.opt.AppVersion {
+		strictness = exact.IgnoreEmpty // the methods of this version may ignore a field of the later one
+	}
+	if e.exact {
+		return exact.Unmarshal(e.command, command, strictness)
+	}
+	return p.commands.decode(e.command, command, strictness)
 }
 
 // digest returns the hash by which a command is compared with an earlier one under the same key.
 // If possible it hashes the value, because the encoding changes when a later version adds a field.
-func (p *program[S, C, R]) digest(command *C, encoded []byte) (uint64, error) {
-	if !p.commands.plain {
-		return hashBytes(encoded), nil
-	}
-	var h hasher
-	digest := h.hash(reflect.ValueOf(command).Elem(), unlimited)
-	return digest, h.err
-}
-
-// stored returns o as bytes. They are empty if the result can't be encoded.
-func (p *program[S, C, R]) stored(o outcome[R]) []byte {
-	if !o.isValue {
-		return o.stored
-	}
-	defer func() { // an unrecovered panic would end all members, again at every start
-		if cause := recover(); cause != nil {
-			p.opt.Logger.Error("encoding the result of a command panicked", "panic", cause)
+func (p *program[S, C, R]) digest(command *C, encoded []byte) uint64 {
+	if p.commands.plain {
+		var h hasher
+		if digest := h.hash(reflect.ValueOf(command).Elem(), unlimited); !h.endless {
+			return digest
 		}
-	}()
-	data, err := p.results.encode(new(o.value))
-	if err != nil {
-		p.opt.Logger.Error("the result of a command can't be encoded", "error", err)
-		return nil
 	}
-	return append(append(make([]byte, 0, 1+len(data)), storedResult), data...)
-}
-
-// result converts o to the result and the error that Submit returns.
-func (p *program[S, C, R]) result(o outcome[R]) (R, error) {
-	var zero R
-	switch {
-	case o.isValue:
-		return o.value, nil
-	case len(o.stored) == 0:
-		return zero, ErrResultLost
-	case o.stored[0] == storedRejection:
-		return zero, loadRejection(o.stored[1:])
-	}
-	result := new(R)
-	if err := p.results.decode(o.stored[1:], result); err != nil {
-		return zero, fmt.Errorf("%w: %w", ErrResultLost, err)
-	}
-	return *result, nil
+	return hashBytes(encoded)
 }
 
 // tooOld returns the error for a command or a snapshot that needs a later version.

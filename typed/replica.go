@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -25,9 +24,8 @@ type Info struct {
 	// Time is the replicated time, in UTC: the latest time at which this command or an earlier
 	// one was submitted, by the clock of the member that submitted it. It never goes back.
 	//
-	// A clock that is behind has no effect on commands of other members. A clock that is ahead
-	// moves Time forward, and Time then stands still until the other clocks have reached it.
-	// Members log a warning if that takes more than a minute.
+	// A clock that is behind has no effect on commands of other members. A clock that is more than a minute ahead
+	// of the others is not used; see [muster.Node.CommandTime]. If all clocks were wrong, see [Replica.ResetTime].
 	Time time.Time
 
 	// Version is the highest application version that the cluster required when this command or
@@ -39,8 +37,10 @@ type Info struct {
 // Options configures a [Replica]. A nil *Options and zero fields mean the stated defaults.
 type Options struct {
 	// Codec encodes the state, the commands and the results, except for types that have the methods
-	// MarshalBinary and UnmarshalBinary. Default: JSON.
+	// MarshalBinary and UnmarshalBinary. Default: the encoding that the package's documentation describes.
 	Codec Codec
+	// Migration converts the snapshots of earlier versions of the program; see [Migrate].
+	Migration *Migration
 
 	// KeyWindow is how long an idempotency key is remembered at least, unless MaxKeys newer keys
 	// arrive earlier. A clock that jumps forward once or twice, by any amount, doesn't shorten it.
@@ -67,6 +67,7 @@ type Replica[S, C, R any] struct {
 	adapted statemachine.Machine
 
 	node     atomic.Pointer[muster.Node]
+	versions versionCheck
 	attached chan struct{} // closed when node is set
 	caughtUp atomic.Bool   // the machine was up to date at some time
 
@@ -110,6 +111,7 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 	var id [8]byte
 	_, _ = rand.Read(id[:]) // never fails
 	m := &machine[S, C, R]{program: p, session: binary.BigEndian.Uint64(id[:]), contents: newContents[S, R]()}
+	m.reports.work = make(chan struct{}, 1)
 	var memory statemachine.Memory = m
 	if p.clone != nil {
 		memory = cloningMachine[S, C, R]{m}
@@ -126,12 +128,18 @@ func (r *Replica[S, C, R]) Machine() statemachine.Machine { return r.adapted }
 // replica's application version, and a time of i minutes after the start of the year 2000. Encode is
 // for tests only: it panics if the command can't be encoded, and its result must not be proposed.
 func (r *Replica[S, C, R]) Encode(i int, command C) []byte {
-	data, err := r.machine.encodeCommand(&command)
-	if err != nil {
+	m := r.machine
+	e := envelope{
+		kind:    kindSession,
+		exact:   m.commands.exact,
+		program: m.opt.AppVersion,
+		version: m.opt.AppVersion,
+		time:    time.Date(2000, 1, 1, 0, i, 0, 0, time.UTC).UnixNano(),
+		number:  uint64(i) + 1,
+	}
+	if err := m.encodeCommand(&e, &command); err != nil {
 		panic("typed: " + err.Error())
 	}
-	version, at := r.machine.opt.AppVersion, time.Date(2000, 1, 1, 0, i, 0, 0, time.UTC)
-	e := envelope{kind: kindSession, program: version, version: version, time: at.UnixNano(), number: uint64(i) + 1, command: data}
 	return e.encode()
 }
 
@@ -143,7 +151,9 @@ func (r *Replica[S, C, R]) Attach(node *muster.Node) {
 	case node == nil:
 		panic("typed: Attach of a nil node")
 	case r.node.CompareAndSwap(nil, node):
+		r.machine.format.node.Store(node)
 		close(r.attached)
+		go r.machine.sendReports(node)
 	case r.node.Load() != node:
 		panic("typed: Attach of a second node; each start of a node needs a new Replica")
 	}
@@ -181,16 +191,16 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for retries := 0; ; retries++ {
-		_, err := node.ReadIndex(ctx)
-		if err == nil {
-			r.caughtUp.Store(true)
-			return nil
-		}
-		if !isTemporary(err) || !pause(ctx, retries) {
-			return withContext(ctx, err)
+	if err := retry(ctx, func() error { _, err := node.ReadIndex(ctx); return err }); err != nil {
+		return err
+	}
+	if held := r.machine.lastHeld.Load(); held != nil {
+		if err := receive(ctx, node, held.done); err != nil {
+			return err
 		}
 	}
+	r.caughtUp.Store(true)
+	return nil
 }
 
 // ReadStale calls read with this member's state at once. It needs no other member, and the
@@ -204,27 +214,4 @@ func (r *Replica[S, C, R]) ReadStale(read func(state *S)) {
 	r.machine.mu.RLock()
 	defer r.machine.mu.RUnlock()
 	read(r.machine.contents.state)
-}
-
-// Wait calls done with this member's state, at once and then after changes, until done returns
-// true. Several commands may be applied between two calls. The rules of [Replica.ReadStale] apply
-// to done. Errors: [muster.ErrStopped], and the error of ctx.
-func (r *Replica[S, C, R]) Wait(ctx context.Context, done func(state *S) bool) error {
-	node, err := r.waitForNode(ctx)
-	if err != nil {
-		return err
-	}
-	for ctx.Err() == nil {
-		changed := r.machine.check(done)
-		if changed == nil {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		case <-node.Done():
-			return errors.Join(muster.ErrStopped, node.Err())
-		}
-	}
-	return ctx.Err()
 }

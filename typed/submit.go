@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster"
@@ -49,40 +48,58 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 	if err := ctx.Err(); err != nil {
 		return zero, err
 	}
-	if e.command, err = m.encodeCommand(command); err != nil {
-		return zero, err
-	}
-	if e.kind == kindKey {
-		if e.digest, err = m.digest(command, e.command); err != nil {
-			return zero, fmt.Errorf("encode the command: %w", err)
-		}
-	}
-	// retryAfter is derived from the local state. If that state lagged far behind, every retry would be refused.
-	if !r.caughtUp.Load() {
-		if err := r.catchUp(ctx); err != nil {
-			return zero, err
-		}
-	}
-	if e.version, err = r.require(ctx, minVersion(command)); err != nil {
-		return zero, err
-	}
 	s, err := r.takeSlot(ctx)
 	if err != nil {
 		return zero, err
 	}
 	defer r.releaseSlot(s)
+	if err := r.prepare(ctx, s, &e, command); err != nil {
+		return zero, err
+	}
+	o, err := r.propose(ctx, s, &e)
+	if err != nil {
+		return zero, err
+	}
+	result, err := m.result(o)
+	if e.reported || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
+		// Without the report, older members can only reject the command. So a rejection holds in any case.
+		if reportErr := m.reports.await(ctx, r.node.Load(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
+			return zero, unknownOutcome(ctx, reportErr)
+		}
+	}
+	return result, err
+}
+
+// prepare completes e, except for the fields that change with each attempt.
+func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, command *C) (err error) {
+	m := r.machine
+	// The command is encoded first, so that an invalid one is refused even without a quorum.
+	e.exact, e.command = m.commands.exact, s.buffer
+	if err := m.encodeCommand(e, command); err != nil {
+		return err
+	}
+	if e.exact && cap(e.command) <= maxSlotBuffer {
+		s.buffer = e.command
+	}
+	if e.kind == kindKey {
+		e.digest = m.digest(command, e.command)
+	}
+	// retryAfter is derived from the local state. If that state lagged far behind, every retry would be refused.
+	if !r.caughtUp.Load() {
+		if err := r.catchUp(ctx); err != nil {
+			return err
+		}
+	}
+	if e.version, err = r.require(ctx, minVersion(command)); err != nil {
+		return err
+	}
 	s.number++
 	e.program, e.session, e.slot, e.number = m.opt.AppVersion, m.session, s.index, s.number
-	response, err := r.propose(ctx, s, &e)
-	switch {
-	case err != nil:
-		return zero, err
-	case errors.Is(response.err, errForgotten):
-		return zero, fmt.Errorf("%w: %w", muster.ErrUnknownOutcome, response.err)
-	case response.err != nil:
-		return zero, response.err
+	e.reported = e.program > e.version && r.versions.mayHaveOlder(r.node.Load(), e.program)
+	if m.format.required.Load() {
+		return nil
 	}
-	return m.result(response.outcome)
+	return r.chooseFormat(ctx, e, command)
 }
 
 // require makes the cluster require at least the application version needed, and returns the
@@ -98,40 +115,48 @@ func (r *Replica[S, C, R]) require(ctx context.Context, needed int) (int, error)
 	case needed <= required:
 		return required, nil
 	}
-	for retries := 0; ; retries++ {
-		err := node.RequireVersion(ctx, needed)
-		if err == nil {
-			return needed, nil
-		}
-		if isTemporary(err) && pause(ctx, retries) {
-			continue
-		}
-		if errors.Is(err, muster.ErrUnknownOutcome) {
-			err = errors.New(err.Error()) // drop ErrUnknownOutcome: the command itself was not proposed
-		}
-		return 0, withContext(ctx, fmt.Errorf("the command needs application version %d: %w", needed, err))
+	if err := retry(ctx, func() error { return node.RequireVersion(ctx, needed) }); err != nil {
+		return 0, notProposed(ctx, fmt.Errorf("the command needs application version %d: %w", needed, err))
 	}
+	return needed, nil
+}
+
+// notProposed returns the error for a command whose preparation has failed with err.
+func notProposed(ctx context.Context, err error) error {
+	if errors.Is(err, muster.ErrUnknownOutcome) {
+		return withContext(ctx, errors.New(err.Error())) // only the outcome of the preparation is unknown
+	}
+	return err
+}
+
+// unknownOutcome returns the error for a command that may have been applied before err occurred. It doesn't wrap err,
+// which would say that the command was not applied.
+func unknownOutcome(ctx context.Context, err error) error {
+	return withContext(ctx, fmt.Errorf("%w: %s", muster.ErrUnknownOutcome, err.Error()))
 }
 
 // propose proposes e repeatedly, until this member has applied e or another command with the same key.
-func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (response[R], error) {
+func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (outcome[R], error) {
 	// next is the lowest sequence number that the command can get: it has not been proposed yet, and the
 	// check below returns if its key is known.
 	next := r.machine.applied.Load() + 1
 	if e.kind == kindKey {
-		if response, ok := r.machine.findKey(e); ok {
-			return response, nil
+		if o, ok := r.machine.findKey(e); ok && !r.machine.isDisputed(o.seq) {
+			return o, nil
 		}
 	}
 	node, timeout, refusals, unknown := r.node.Load(), firstTimeout, 0, false
 	for retries := 0; ; retries++ {
-		e.time = time.Now().UnixNano()
+		e.time = unixNano(node.CommandTime(ctx))
 		result, timedOut, err := s.attempt(ctx, node, e.encode(), timeout)
+		if held, ok := result.(*heldEntry); ok {
+			result, err = held.wait(ctx, node)
+		}
 		if err == nil {
-			if response, ok := result.(response[R]); ok {
-				return response, nil
+			if o, ok := result.(outcome[R]); ok {
+				return o, nil
 			}
-			return response[R]{}, fmt.Errorf("%w: the attached node has another state machine", muster.ErrUnknownOutcome)
+			return outcome[R]{}, fmt.Errorf("%w: the attached node has another state machine", muster.ErrUnknownOutcome)
 		}
 		unknown = unknown || errors.Is(err, muster.ErrUnknownOutcome)
 		if unknown || e.kind == kindKey { // another call with the key may be applied meanwhile
@@ -147,14 +172,13 @@ func (r *Replica[S, C, R]) propose(ctx context.Context, s *slot, e *envelope) (r
 		} else {
 			refusals = 0
 		}
-		if (timedOut || isTemporary(err)) && refusals < maxRefusals && pause(ctx, retries) {
+		if (timedOut || isTemporary(err)) && refusals < maxRefusals && backOff(ctx, retries) {
 			continue
 		}
 		if unknown && !errors.Is(err, muster.ErrUnknownOutcome) {
-			// err is not wrapped, because it would say that the command was not applied.
-			err = fmt.Errorf("%w; the last retry failed: %s", muster.ErrUnknownOutcome, err.Error())
+			err = unknownOutcome(ctx, fmt.Errorf("the last retry failed: %w", err))
 		}
-		return response[R]{}, withContext(ctx, err)
+		return outcome[R]{}, withContext(ctx, err)
 	}
 }
 
@@ -177,12 +201,28 @@ func reachesLeader(ctx context.Context, node *muster.Node) bool {
 
 // isTemporary reports whether a request may succeed if it is repeated.
 func isTemporary(err error) bool {
+	if errors.Is(err, muster.ErrInCallback) {
+		return false
+	}
 	return errors.Is(err, muster.ErrUnknownOutcome) || errors.Is(err, muster.ErrNotLeader) || errors.Is(err, muster.ErrNotMember) ||
 		errors.Is(err, muster.ErrOverloaded) || errors.Is(err, muster.ErrDiskFull)
 }
 
-// pause waits before a retry, longer after more retries. It returns false if ctx ends first.
-func pause(ctx context.Context, retries int) bool {
+// retry calls request until it succeeds, fails for good, or ctx ends.
+func retry(ctx context.Context, request func() error) error {
+	for retries := 0; ; retries++ {
+		err := request()
+		if err == nil {
+			return nil
+		}
+		if !isTemporary(err) || !backOff(ctx, retries) {
+			return withContext(ctx, err)
+		}
+	}
+}
+
+// backOff waits before a retry, longer after more retries. It returns false if ctx ends first.
+func backOff(ctx context.Context, retries int) bool {
 	d := 4 * time.Millisecond << min(retries, 6)
 	select {
 	case <-time.After(d/2 + rand.N(d/2)):
@@ -197,66 +237,4 @@ func withContext(ctx context.Context, err error) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, ctx.Err())
-}
-
-// slot numbers the commands of one submission at a time; see session.
-type slot struct {
-	index  int
-	number uint64 // of the last command
-
-	timer  *time.Timer // calls cancel
-	cancel atomic.Value
-}
-
-// takeSlot returns the free slot that was used last, so that few slots are in use.
-func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (*slot, error) {
-	for retries := 0; ; retries++ {
-		var s *slot
-		r.mu.Lock()
-		if n := len(r.free); n > 0 {
-			s, r.free = r.free[n-1], r.free[:n-1]
-		} else if r.slots < maxSlots {
-			s = &slot{index: r.slots}
-			r.slots++
-		}
-		r.mu.Unlock()
-		if s != nil {
-			return s, nil
-		}
-		if !pause(ctx, retries) {
-			return nil, withContext(ctx, muster.ErrOverloaded)
-		}
-	}
-}
-
-func (r *Replica[S, C, R]) releaseSlot(s *slot) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.free = append(r.free, s)
-}
-
-// attempt proposes a command once. The timeout is not a deadline of the context, because the node
-// refuses commands that it can't apply before the caller's deadline.
-func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeout time.Duration) (result any, timedOut bool, err error) {
-	limited, cancel := context.WithCancel(ctx)
-	defer cancel()
-	s.cancel.Store(cancel)
-	if s.timer == nil {
-		// If the timer fires late, it ends the next attempt, which is then retried.
-		s.timer = time.AfterFunc(timeout, func() { s.cancel.Load().(context.CancelFunc)() })
-	} else {
-		s.timer.Reset(timeout)
-	}
-	defer s.timer.Stop()
-	result, err = node.Propose(limited, cmd)
-	if err == nil || limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-		return result, false, err
-	}
-	// The timeout has ended the attempt, so the error must not match context.Canceled.
-	for _, known := range nodeErrors {
-		if errors.Is(err, known) {
-			return nil, isTemporary(known), known
-		}
-	}
-	return nil, true, muster.ErrNotLeader
 }

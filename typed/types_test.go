@@ -160,7 +160,7 @@ func TestLargeStateIsHashedInPartUnlessItIsCloned(t *testing.T) {
 	r := newReplica(t, unchanged[[]int], Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	state := make([]int, 2*pauseBudget)
 	r.machine.contents.state = &state
-	whole := &captured[[]int, int, int]{r.machine.program, r.machine.contents}
+	whole := &captured[[]int, int, int]{program: r.machine.program, contents: r.machine.contents}
 	part, all := hashOf(t, r.Machine()), hashOf(t, whole)
 	state[0]++
 	if hashOf(t, r.Machine()) != part || hashOf(t, whole) == all {
@@ -178,11 +178,7 @@ func TestLargeStateIsHashedInPartUnlessItIsCloned(t *testing.T) {
 }
 
 func digestOf[C any](t *testing.T, command C) uint64 {
-	digest, err := newReplica(t, func(*int, C, Info) (int, error) { return 0, nil }, Options{}).machine.digest(&command, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return digest
+	return newReplica(t, func(*int, C, Info) (int, error) { return 0, nil }, Options{}).machine.digest(&command, nil)
 }
 
 // A client may repeat its request on a member with another version.

@@ -34,7 +34,7 @@ func (s settings) throughputSuite() suite {
 	return suite{
 		title: fmt.Sprintf("throughput: a state of %d MiB, a snapshot every %d commands, %v after %v of warm-up",
 			opt.StateBytes>>20, s.snapshotEvery, s.duration, s.warmUp),
-		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster", "typed-json", "typed-binary"},
+		systems: []string{"hashicorp-tuned", "dragonboat-pebble", "dragonboat-tan", "muster", "typed", "typed-binary"},
 		cells:   cells,
 		write: func(r *measure.Report, w io.Writer) error {
 			if err := r.WriteRows(w); err != nil {

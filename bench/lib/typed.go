@@ -3,14 +3,13 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/typed"
 )
 
-// jsonCommand is a command that package typed encodes as JSON, which is its default.
-type jsonCommand struct{ Data []byte }
+// plainCommand is a command with the default encoding of package typed.
+type plainCommand struct{ Data []byte }
 
 // binaryCommand is a command that encodes itself.
 type binaryCommand struct{ Data []byte }
@@ -27,13 +26,9 @@ func (c *binaryCommand) UnmarshalBinary(data []byte) error {
 // typedCommand is the constraint for both kinds of commands.
 type typedCommand interface{ ~struct{ Data []byte } }
 
-func startTypedJSON(ctx context.Context, opt options) (cluster, error) {
-	encoded, err := json.Marshal(jsonCommand{make([]byte, opt.CommandBytes)})
-	if err != nil {
-		return nil, err
-	}
-	opt.CommandBytes = len(encoded)
-	return startTyped[jsonCommand](ctx, opt)
+func startTypedDefault(ctx context.Context, opt options) (cluster, error) {
+	opt.CommandBytes += 10 // the name of the field, tags and lengths
+	return startTyped[plainCommand](ctx, opt)
 }
 
 func startTypedBinary(ctx context.Context, opt options) (cluster, error) {
@@ -56,7 +51,7 @@ func startTyped[C typedCommand](ctx context.Context, opt options) (_ cluster, er
 	c.musterCluster, err = startMuster(ctx, opt, func(cfg muster.Config, i int, own *state) (*muster.Node, error) {
 		r, err := typed.Start(ctx, cfg, func(s *typedState, command C, _ typed.Info) (uint64, error) {
 			s.use(own)
-			return own.apply(jsonCommand(command).Data), nil
+			return own.apply(plainCommand(command).Data), nil
 		}, nil)
 		if err != nil {
 			return nil, err

@@ -16,9 +16,13 @@ const FeatureToken cluster.Feature = "muster/token"
 // FeatureRevocation means that members refuse the client certificates that the cluster has revoked.
 const FeatureRevocation cluster.Feature = "muster/certificate-revocation"
 
+// FeatureTypedFormat is format 2 of package typed, which has the same constant. It is a feature of the library,
+// because programs that call typed.New write their Config themselves.
+const FeatureTypedFormat cluster.Feature = "muster/typed-format-2"
+
 // LibraryFeatures lists the features that this build supports with any state machine. A
 // new feature also gets a line in ARCHITECTURE.md.
-var LibraryFeatures = cluster.Features{FeatureJoinPolicy, FeatureRevocation}
+var LibraryFeatures = cluster.Features{FeatureJoinPolicy, FeatureRevocation, FeatureTypedFormat}
 
 // Describe returns the name of f for a message, such as `the feature "migration"` or
 // `application version 3`.

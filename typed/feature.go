@@ -1,0 +1,108 @@
+package typed
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/cluster"
+)
+
+// Feature is the exact encoding, which muster 0.3.0 lacks. A new cluster requires it before its first command.
+// A cluster from 0.3.0 goes on with JSON, so that it can go back, until JSON would change a value. To give such
+// a cluster the faster encoding earlier, pass Feature to [muster.Node.Require].
+const Feature cluster.Feature = "muster/typed-format-2"
+
+// formatChoice decides between format 1 and format 2.
+type formatChoice struct {
+	required atomic.Bool // the cluster is known to require Feature
+	node     atomic.Pointer[muster.Node]
+	checks   limiter
+
+	requiring sync.Once
+	tried     chan struct{} // closed after the first attempt of requireSoon
+}
+
+// isRequired reports whether the cluster requires Feature. It is too slow to be called for each command.
+func (f *formatChoice) isRequired() bool {
+	if node := f.node.Load(); node != nil && !f.required.Load() && node.Status().Features.Has(Feature) {
+		f.required.Store(true)
+	}
+	return f.required.Load()
+}
+
+func (f *formatChoice) require(ctx context.Context) error {
+	err := retry(ctx, func() error { return f.node.Load().Require(ctx, Feature) })
+	if err == nil {
+		f.required.Store(true)
+	}
+	return err
+}
+
+const (
+	requireInterval = 5 * time.Second // between two attempts to require Feature
+	// firstCommandDelay is how long the first command of a cluster waits for Feature. A member may be down.
+	firstCommandDelay = 500 * time.Millisecond
+)
+
+// requireSoon requires Feature in the background, as soon as all members are up and support it. It does nothing
+// before the replica has a node.
+func (f *formatChoice) requireSoon() {
+	node := f.node.Load()
+	if node == nil {
+		return
+	}
+	attempt := func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), requireInterval)
+		defer cancel()
+		return f.require(ctx)
+	}
+	f.requiring.Do(func() {
+		f.tried = make(chan struct{})
+		go func() {
+			err := attempt()
+			close(f.tried)
+			for err != nil && receive(context.Background(), node, time.After(requireInterval)) == nil {
+				err = attempt()
+			}
+		}()
+	})
+}
+
+// chooseFormat is called while the cluster is not known to require Feature. It changes e to format 1, or makes
+// the cluster require Feature.
+func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, command *C) error {
+	m := r.machine
+	if m.applied.Load() == 0 {
+		m.format.requireSoon()
+		select {
+		case <-m.format.tried:
+		case <-time.After(firstCommandDelay):
+		case <-ctx.Done():
+		}
+	}
+	if !e.exact || m.format.required.Load() || m.format.checks.allow() && m.format.isRequired() {
+		return nil
+	}
+	var old envelope
+	loss := m.encodeCommand(&old, command)
+	if loss == nil {
+		e.exact, e.command = false, old.command
+		return nil
+	}
+	if err := m.format.require(ctx); err != nil {
+		return notProposed(ctx, fmt.Errorf("%w; this command needs the exact format instead of JSON: %w", loss, err))
+	}
+	return nil
+}
+
+// limiter allows something once in each second.
+type limiter struct{ second atomic.Int64 }
+
+func (l *limiter) allow() bool {
+	now := time.Now().Unix()
+	return l.second.Load() != now && l.second.Swap(now) != now
+}

@@ -1,0 +1,91 @@
+package typed
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/musterhq/muster/typed/internal/exact"
+)
+
+// Dropped is the type of a field whose data the program no longer needs. A member refuses a snapshot or a command
+// with data for a field that doesn't exist. To discard that data on purpose, keep the name of the field:
+//
+//	Notes typed.Dropped `json:",omitzero"`
+type Dropped struct{ _ exact.Dropped }
+
+// UnmarshalJSON ignores the data.
+func (*Dropped) UnmarshalJSON([]byte) error { return nil }
+
+// A Migration converts the state of earlier versions of a program; see [Migrate].
+type Migration struct {
+	version  int
+	from, to reflect.Type
+	convert  func(old, state any) error
+	earlier  *Migration // converts to the type from; may be nil
+}
+
+// Migrate returns a migration for [Options.Migration]. A snapshot that a program with the application version v or
+// a lower one has written is decoded as an Old, and convert fills an empty state from that. An error of convert
+// refuses the snapshot.
+//
+// Each member converts its own snapshot, and then applies the rest of its log with the new apply function. So convert
+// must be deterministic, and must give the state that the new function would have built from the same commands.
+func Migrate[Old, S any](v int, convert func(old *Old, state *S) error) *Migration {
+	return &Migration{version: v, from: reflect.TypeFor[Old](), to: reflect.TypeFor[S](), convert: func(old, state any) (err error) {
+		defer exact.Recover(&err)
+		return convert(old.(*Old), state.(*S))
+	}}
+}
+
+// Then returns a migration that runs m if the snapshot needs that, and then next, which is for a later version:
+//
+//	typed.Migrate(1, fromV1ToV2).Then(typed.Migrate(2, fromV2ToV3))
+func (m *Migration) Then(next *Migration) *Migration {
+	if next == nil {
+		return m
+	}
+	chained := *next
+	chained.earlier = m.Then(next.earlier)
+	return &chained
+}
+
+// check returns an error unless m converts to the given type, from versions below the given one. m may be nil.
+func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
+	switch {
+	case m == nil:
+		return nil
+	case m.to != to:
+		return fmt.Errorf("the migration from version %d converts to %v, but a %v is needed", m.version, m.to, to)
+	case m.version < 0 || m.version >= below:
+		return fmt.Errorf("the migration from version %d is followed by version %d; "+
+			"the versions must rise from 0 or more to Config.AppVersion", m.version, below)
+	}
+	if _, err := newCoder(m.from, codec, true); err != nil {
+		return fmt.Errorf("the migration from version %d: %w", m.version, err)
+	}
+	return m.earlier.check(m.from, m.version, codec)
+}
+
+// covers reports whether m is for snapshots that the application version writer has saved. m may be nil.
+func (m *Migration) covers(writer int) bool { return m != nil && writer <= m.version }
+
+// migrate decodes the state of an earlier version, and converts it.
+func (m *Migration) migrate(encoded encodedState, writer int, codec Codec, state any) (err error) {
+	old := reflect.New(m.from).Interface()
+	exact.MakeMaps(old)
+	if m.earlier.covers(writer) {
+		if err := m.earlier.migrate(encoded, writer, codec, old); err != nil {
+			return err
+		}
+	} else {
+		c, _ := newCoder(m.from, codec, true) // check has returned the error
+		err = encoded.decode(c, old, exact.Strict)
+	}
+	if err == nil {
+		err = m.convert(old, state)
+	}
+	if err != nil {
+		return fmt.Errorf("migrate from %v: %w", m.from, err)
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package typed
+
+import (
+	"fmt"
+
+	"github.com/musterhq/muster/typed/internal/exact"
+)
+
+// outcome is what the apply function has returned. Its result shares no memory with the state.
+type outcome[R any] struct {
+	isValue bool // the result is value, whose type is flat
+	value   R
+	stored  []byte // never changed
+
+	// Snapshots don't keep these fields.
+	seq uint64 // of the command; 0 if it is not known
+	err error  // if not nil, it is returned in place of what is stored
+}
+
+// A stored outcome is empty if it is lost. Otherwise it begins with one of these bytes.
+const (
+	storedResult    = 1 // followed by the result from its coder
+	storedRejection = 2 // followed by the texts and values of the rejection, each with its length
+	storedExact     = 3 // followed by the result from package exact; not in snapshots of format 1
+)
+
+// stored returns o as bytes. They are empty if the result can't be encoded.
+func (p *program[S, C, R]) stored(o outcome[R]) (data []byte) {
+	if !o.isValue {
+		return o.stored
+	}
+	var err error
+	if p.results.exact {
+		data, err = exact.Append([]byte{storedExact}, new(o.value))
+	} else {
+		data, err = p.results.encode(new(o.value))
+		data = append([]byte{storedResult}, data...)
+	}
+	if err != nil {
+		p.opt.Logger.Error("the result of a command can't be encoded", "error", err)
+		return nil
+	}
+	return data
+}
+
+// storedInFormat1 converts a stored outcome for a snapshot of format 1. It returns an error if that loses data.
+func (p *program[S, C, R]) storedInFormat1(stored []byte) ([]byte, error) {
+	if len(stored) == 0 || stored[0] != storedExact {
+		return stored, nil
+	}
+	result, err := p.result(outcome[R]{stored: stored})
+	if err != nil {
+		return nil, nil // it is lost already
+	}
+	data, err := p.results.encode(&result)
+	if err == nil && (p.results.fallible || replacedInvalidUTF8(data)) {
+		err = checkLoss(p.results, &result, data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the result of a command: %w", err)
+	}
+	return append([]byte{storedResult}, data...), nil
+}
+
+// result converts o to the result and the error that Submit returns.
+func (p *program[S, C, R]) result(o outcome[R]) (zero R, err error) {
+	switch {
+	case o.err != nil:
+		return zero, o.err
+	case o.isValue:
+		return o.value, nil
+	case len(o.stored) == 0:
+		return zero, ErrResultLost
+	case o.stored[0] == storedRejection:
+		return zero, loadRejection(o.stored[1:])
+	}
+	result := new(R)
+	if o.stored[0] == storedExact {
+		err = exact.Unmarshal(o.stored[1:], result, exact.IgnoreUnknown)
+	} else {
+		err = p.results.decode(o.stored[1:], result, exact.IgnoreUnknown)
+	}
+	if err != nil {
+		return zero, fmt.Errorf("%w: %w", ErrResultLost, err)
+	}
+	return *result, nil
+}

@@ -1,0 +1,119 @@
+package typed
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/typed/internal/exact"
+)
+
+// rejection is an error of the apply function.
+type rejection struct {
+	err               error    // nil in a copy
+	unknown, panicked bool     // err is an ErrUnknownCommand, or an ErrPanicked
+	texts             []string // of err, and then of all errors that err wraps
+	values            []string // those errors that can be encoded, each after its valuePrefix
+}
+
+// valueMark begins a stored value, which muster 0.3.0 takes for one more text.
+const valueMark = "\x00value "
+
+// valuePrefix returns the beginning of a stored error of type t.
+func valuePrefix(t reflect.Type) string { return valueMark + t.String() + "\x00" }
+
+// maxTexts limits the number of wrapped errors that a rejection records.
+const maxTexts = 16
+
+func newRejection(err error) *rejection {
+	r := &rejection{err: err, unknown: errors.Is(err, ErrUnknownCommand), panicked: errors.Is(err, ErrPanicked)}
+	r.record(err)
+	return r
+}
+
+func (r *rejection) record(err error) {
+	if err == nil || len(r.texts) == maxTexts {
+		return
+	}
+	r.texts = append(r.texts, err.Error())
+	r.recordValue(err)
+	r.record(errors.Unwrap(err))
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, e := range joined.Unwrap() {
+			r.record(e)
+		}
+	}
+}
+
+// maxValueBytes is the size of the largest error whose value is stored.
+const maxValueBytes = 16 << 10
+
+func (r *rejection) recordValue(err error) {
+	v := reflect.Indirect(reflect.ValueOf(err))
+	if !v.IsValid() || v.Type().PkgPath() == "errors" || v.Type().PkgPath() == "fmt" {
+		return // no program can name the type
+	}
+	copied := reflect.New(v.Type())
+	copied.Elem().Set(v)
+	if value := exact.WithUnexported(copied.Interface()); value != nil {
+		if data, err := exact.Append([]byte(valuePrefix(reflect.TypeOf(err))), value); err == nil && len(data) <= maxValueBytes {
+			r.values = append(r.values, string(data))
+		}
+	}
+}
+
+func (r *rejection) store() []byte {
+	b := []byte{storedRejection}
+	for _, text := range slices.Concat(r.texts, r.values) {
+		b = appendBytes(b, text)
+	}
+	return b
+}
+
+// loadRejection returns a copy of a rejection from what store has written after the first byte.
+func loadRejection(data []byte) error {
+	r := reader{data: data}
+	copied := rejection{texts: []string{string(r.bytes())}}
+	for len(r.data) > 0 {
+		if text := string(r.bytes()); strings.HasPrefix(text, valueMark) {
+			copied.values = append(copied.values, text)
+		} else {
+			copied.texts = append(copied.texts, text)
+		}
+	}
+	return &copied
+}
+
+// As decodes an error of the target's type if r is a copy.
+func (r *rejection) As(target any) bool {
+	t := reflect.TypeOf(target).Elem()
+	prefix := valuePrefix(t)
+	i := slices.IndexFunc(r.values, func(value string) bool { return strings.HasPrefix(value, prefix) })
+	if i < 0 || r.err != nil {
+		return false
+	}
+	decoded := reflect.New(t).Elem()
+	if t.Kind() == reflect.Pointer {
+		decoded.Set(reflect.New(t.Elem()))
+	}
+	value := exact.WithUnexported(reflect.Indirect(decoded).Addr().Interface())
+	if value == nil || exact.Unmarshal([]byte(r.values[i][len(prefix):]), value, exact.IgnoreUnknown) != nil {
+		return false
+	}
+	reflect.ValueOf(target).Elem().Set(decoded)
+	return true
+}
+
+func (r *rejection) Error() string { return r.texts[0] }
+
+func (r *rejection) Unwrap() error { return r.err }
+
+// Is compares texts if r is a copy, because an error has no other identity that is the same in
+// another process. An application's error may have the same text as one of muster's by chance.
+func (r *rejection) Is(target error) bool {
+	if target == ErrRejected {
+		return true
+	}
+	return r.err == nil && slices.Contains(r.texts, target.Error()) && !slices.Contains(nodeErrors, target)
+}

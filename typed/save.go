@@ -1,0 +1,181 @@
+package typed
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/musterhq/muster/typed/internal/exact"
+)
+
+// The formats of a snapshot, in the notation of a command's format:
+//
+//	format 1: snapshotMagic, format, head, the state from its coder
+//	format 2: snapshotMagic, format, length up to the state, head, and one of
+//	          stateExact, the state from package exact
+//	          stateCoded, inventory (values, count, paths), the state from its coder
+//
+//	head: program, version, seq, time
+//	      sessions: forgotten, count, and for each: ID, lastSeq, count, and for each slot: number, outcome
+//	      keys: forgotten, elapsed, lastTime, count, and for each: key (16 bytes), digest (8 bytes), seq, added, outcome
+//
+// Each outcome and path begins with its length. So does the state in format 1.
+const (
+	snapshotMagic = "musttyped"
+	stateExact    = 1
+	stateCoded    = 2
+)
+
+// save writes c as a snapshot. The snapshot will replace the log, so save decodes the state again, and fails
+// unless that gives the same state.
+func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
+	out := bufio.NewWriter(w) // keeps the first error for Flush
+	shared, err := exact.FindShared(c.state)
+	switch {
+	case err != nil:
+	case p.format.isRequired():
+		err = p.saveFormat2(out, c, shared)
+	default:
+		err = p.saveFormat1(out, c, shared)
+	}
+	if writeErr := out.Flush(); writeErr != nil || err == nil {
+		return writeErr
+	}
+	return unsavable(fmt.Errorf("a snapshot would not give the %v back: %w", reflect.TypeFor[S](), err))
+}
+
+func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], shared exact.Shared) error {
+	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
+	if p.states.exact {
+		rules.Level = exact.Same // format 2 can do better
+	}
+	state, err := p.encodeState(c.state, rules)
+	if err != nil && !p.states.exact {
+		return err
+	}
+	head := p.appendHead(appendUvarints([]byte(snapshotMagic), format1), c, func(stored []byte) []byte {
+		converted, resultErr := p.storedInFormat1(stored)
+		err = cmp.Or(err, resultErr)
+		return converted
+	})
+	if err != nil {
+		p.format.requireSoon()
+		return fmt.Errorf("%w; the cluster changes from JSON to an exact format as soon as all members are up and support that", err)
+	}
+	return writeAll(out, appendUvarints(head, uint64(len(state))), state)
+}
+
+func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], shared exact.Shared) error {
+	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
+	head := p.appendHead(nil, c, func(stored []byte) []byte { return stored })
+	begin := func(head []byte) error {
+		return writeAll(out, appendUvarints([]byte(snapshotMagic), format2, uint64(len(head))), head)
+	}
+	if p.states.exact {
+		return cmp.Or(begin(append(head, stateExact)), p.streamState(out, c.state, rules))
+	}
+	state, err := p.encodeState(c.state, rules)
+	if err != nil {
+		return err
+	}
+	inventory, err := exact.TakeInventory(c.state)
+	head = appendUvarints(head, stateCoded, uint64(inventory.Values), uint64(len(inventory.Fields)))
+	for _, path := range inventory.Fields {
+		head = appendBytes(head, path)
+	}
+	return cmp.Or(err, begin(head), writeAll(out, state))
+}
+
+func writeAll(w io.Writer, parts ...[]byte) error {
+	for _, part := range parts {
+		if _, err := w.Write(part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// appendHead appends everything but the state. It passes each stored outcome through convert.
+func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func([]byte) []byte) []byte {
+	b = appendUvarints(b, uint64(p.opt.AppVersion), uint64(c.version), c.seq, uint64(c.time))
+	b = appendUvarints(b, c.sessions.forgotten, uint64(len(c.sessions.byID)))
+	for _, id := range slices.Sorted(maps.Keys(c.sessions.byID)) {
+		s := c.sessions.byID[id]
+		b = appendUvarints(b, id, s.lastSeq, uint64(len(s.slots)))
+		for _, slot := range s.slots {
+			b = appendBytes(appendUvarints(b, slot.number), convert(p.stored(slot.outcome)))
+		}
+	}
+	keys := &c.keys
+	b = slices.Grow(b, keys.bytes+40*len(keys.records))
+	b = appendUvarints(b, keys.forgotten, keys.elapsed, uint64(keys.lastTime), uint64(len(keys.records)))
+	for i, k := range keys.records {
+		b = binary.BigEndian.AppendUint64(append(b, k.key[:]...), k.digest)
+		b = appendBytes(appendUvarints(b, k.seq, k.added), convert(keys.outcome(i)))
+	}
+	return b
+}
+
+// encodeState encodes the state with its coder, and verifies the result.
+func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) ([]byte, error) {
+	decoded := newState[S]()
+	data, err := p.states.encode(state)
+	if err == nil {
+		err = p.states.decode(data, decoded, exact.Strict)
+	}
+	if err != nil {
+		if p.states.codec == nil {
+			// The errors of package json have no path. The rules for commands refuse the same values.
+			_, withPath := exact.AppendCommand(nil, state)
+			err = cmp.Or(withPath, err)
+		}
+		return nil, err
+	}
+	return data, p.compareStates(state, decoded, rules)
+}
+
+// streamState writes the state with package exact, and verifies the result. It decodes while it writes, so
+// the encoded state is never in memory.
+func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rules) error {
+	r, w := io.Pipe()
+	decoded, done := newState[S](), make(chan error)
+	go func() {
+		err := exact.Decode(r, decoded, exact.Strict)
+		r.CloseWithError(io.ErrClosedPipe)
+		done <- err
+	}()
+	err := exact.Encode(io.MultiWriter(out, w), state, rules.Shared)
+	w.CloseWithError(err)
+	if decodeErr := <-done; err == nil || errors.Is(err, io.ErrClosedPipe) {
+		err = cmp.Or(decodeErr, err)
+	}
+	if err != nil {
+		return err
+	}
+	return p.compareStates(state, decoded, rules)
+}
+
+// compareStates returns an error if decoded differs from state. The hash decides about the unexported fields that
+// can't be compared, and about all of them if the program has said with a Hash method what its state is.
+func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
+	partial, err := rules.Compare(state, decoded)
+	if err != nil && p.hashes {
+		rules.ExportedOnly = true
+		partial, err = rules.Compare(state, decoded)
+	}
+	if err != nil || !partial {
+		return err
+	}
+	before, beforeErr := p.hashState(state, unlimited)
+	after, afterErr := p.hashState(decoded, unlimited)
+	if err := cmp.Or(beforeErr, afterErr); err != nil || before == after {
+		return err
+	}
+	return errors.New("the decoded state has another hash, because of an unexported field")
+}

@@ -1,0 +1,76 @@
+package typed
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster"
+)
+
+// slot numbers the commands of one submission at a time; see session.
+type slot struct {
+	index  int
+	number uint64 // of the last command
+	buffer []byte // memory for the encoding of the next command
+
+	timer  *time.Timer // calls cancel
+	cancel atomic.Value
+}
+
+// maxSlotBuffer is the size of the largest buffer that a slot keeps.
+const maxSlotBuffer = 1 << 10
+
+// takeSlot returns the free slot that was used last, so that few slots are in use.
+func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (*slot, error) {
+	for retries := 0; ; retries++ {
+		var s *slot
+		r.mu.Lock()
+		if n := len(r.free); n > 0 {
+			s, r.free = r.free[n-1], r.free[:n-1]
+		} else if r.slots < maxSlots {
+			s = &slot{index: r.slots}
+			r.slots++
+		}
+		r.mu.Unlock()
+		if s != nil {
+			return s, nil
+		}
+		if !backOff(ctx, retries) {
+			return nil, withContext(ctx, muster.ErrOverloaded)
+		}
+	}
+}
+
+func (r *Replica[S, C, R]) releaseSlot(s *slot) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.free = append(r.free, s)
+}
+
+// attempt proposes a command once. The timeout is not a deadline of the context, because the node
+// refuses commands that it can't apply before the caller's deadline.
+func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeout time.Duration) (result any, timedOut bool, err error) {
+	limited, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s.cancel.Store(cancel)
+	if s.timer == nil {
+		// If the timer fires late, it ends the next attempt, which is then retried.
+		s.timer = time.AfterFunc(timeout, func() { s.cancel.Load().(context.CancelFunc)() })
+	} else {
+		s.timer.Reset(timeout)
+	}
+	defer s.timer.Stop()
+	result, err = node.Propose(limited, cmd)
+	if err == nil || limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
+		return result, false, err
+	}
+	// The timeout has ended the attempt, so the error must not match context.Canceled.
+	for _, known := range nodeErrors {
+		if errors.Is(err, known) {
+			return nil, isTemporary(known), known
+		}
+	}
+	return nil, true, muster.ErrNotLeader
+}

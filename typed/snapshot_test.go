@@ -1,0 +1,288 @@
+package typed
+
+import (
+	"bytes"
+	"container/list"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"net/netip"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/musterhq/muster"
+	"github.com/musterhq/muster/statemachine"
+)
+
+// holding returns a machine with the state, which writes snapshots in the given format.
+func holding[S any](t testing.TB, state *S, format int, opt Options) *machine[S, int, int] {
+	m := newReplica(t, unchanged[S], opt).machine
+	m.contents.state = state
+	m.format.required.Store(format == format2)
+	return m
+}
+
+func loadAs[S any](t testing.TB, snapshot []byte, opt Options) (*S, error) {
+	m := newReplica(t, unchanged[S], opt).machine
+	err := m.Load(bytes.NewReader(snapshot))
+	return m.contents.state, err
+}
+
+func wantError(t *testing.T, err, is error, text string) {
+	t.Helper()
+	if err == nil || is != nil && !errors.Is(err, is) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want %v with %q", err, is, text)
+	}
+}
+
+type (
+	ownedAddr struct {
+		netip.Addr
+		Owner string
+	}
+	// level refuses to decode its zero value.
+	level int
+)
+
+func (l level) MarshalText() ([]byte, error) { return bytes.Repeat([]byte("+"), int(l)), nil }
+
+func (l *level) UnmarshalText(text []byte) error {
+	if *l = level(len(text)); *l == 0 {
+		return errors.New("no level")
+	}
+	return nil
+}
+
+// needsFormat2 checks that format 1 refuses the state with the path, and that format 2 keeps it.
+func needsFormat2[S any](t *testing.T, path string, state S) {
+	t.Helper()
+	wantError(t, holding(t, &state, format1, Options{}).Save(io.Discard), statemachine.ErrUnsavable, path)
+	got, err := loadAs[S](t, saved(t, holding(t, &state, format2, Options{})), Options{})
+	if err != nil || !reflect.DeepEqual(*got, state) || stateHash(t, *got) != stateHash(t, state) {
+		t.Errorf("got %+v, %v; want %+v", *got, err, state)
+	}
+}
+
+func TestValuesThatJSONChangesAreKept(t *testing.T) {
+	lease, cycle := ownedAddr{netip.MustParseAddr("10.0.0.1"), "a"}, new(tree)
+	cycle.Left, cycle.Right = cycle, cycle
+	needsFormat2(t, "Raw: ", struct{ Raw json.RawMessage }{})
+	needsFormat2(t, "Raw: ", struct{ Raw json.RawMessage }{[]byte("{")})
+	needsFormat2(t, "Raw: ", struct{ Raw json.RawMessage }{[]byte("[ ]")})
+	needsFormat2(t, "Leases[0].Owner: ", struct{ Leases []ownedAddr }{[]ownedAddr{lease}})
+	needsFormat2(t, "Owner: ", lease)
+	needsFormat2(t, "Level: no level", struct{ Level level }{})
+	needsFormat2(t, "Level: panic", struct{ Level level }{-1})
+	needsFormat2(t, "Ratio: ", struct{ Ratio float64 }{math.Inf(1)})
+	needsFormat2(t, "Names: ", struct{ Names map[string]int }{map[string]int{"\xff": 1, "\xfe": 2}})
+	needsFormat2(t, "P: ", struct{ P *[]int }{new([]int)})
+	needsFormat2(t, "B: it shares", struct{ A, B *string }{&lease.Owner, &lease.Owner})
+	needsFormat2(t, "Root.Left", struct{ Root *tree }{cycle})
+}
+
+func TestHashesNoticeWhatJSONHides(t *testing.T) {
+	a, b := []ownedAddr{{Owner: "a"}}, []ownedAddr{{Owner: "b"}}
+	if stateHash(t, a) == stateHash(t, b) || digestOf(t, a) == digestOf(t, b) {
+		t.Error("the field beside an embedded one is not hashed")
+	}
+	if stateHash(t, json.RawMessage(nil)) == stateHash(t, json.RawMessage("null")) {
+		t.Error("nil and null have the same hash")
+	}
+}
+
+// queue encodes itself, but leaves out the field forgotten.
+type queue struct {
+	mu        sync.Mutex
+	items     list.List
+	forgotten int
+	cache     []int `json:"-"`
+}
+
+func (q *queue) MarshalBinary() (data []byte, _ error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for e := q.items.Front(); e != nil; e = e.Next() {
+		data = append(data, e.Value.(byte))
+	}
+	return data, nil
+}
+
+// UnmarshalBinary loses items that are 0.
+func (q *queue) UnmarshalBinary(data []byte) error {
+	for _, item := range bytes.ReplaceAll(data, []byte{0}, nil) {
+		q.items.PushBack(item)
+	}
+	return nil
+}
+
+type equalQueue struct{ queue }
+
+func (q *equalQueue) Equal(other *equalQueue) bool { return q.items.Len() == other.items.Len() }
+
+func TestOwnEncodingIsVerified(t *testing.T) {
+	for _, format := range []int{format1, format2} {
+		q := &equalQueue{queue{cache: []int{1}}}
+		m := holding(t, &q.queue, format, Options{})
+		q.items.PushBack(byte(1))
+		saved(t, m)
+		q.forgotten = 1
+		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "forgotten: ")
+		saved(t, holding(t, q, format, Options{}))
+		q.forgotten = 0
+		q.items.PushBack(byte(0))
+		wantError(t, m.Save(io.Discard), statemachine.ErrUnsavable, "another hash")
+
+		wantError(t, holding(t, new(opaque), format, Options{}).Save(io.Discard), statemachine.ErrUnsavable, "unsupported")
+		zero := holding(t, &struct{ P *int }{new(0)}, format, Options{Codec: gobCodec{}})
+		wantError(t, zero.Save(io.Discard), statemachine.ErrUnsavable, "P: ")
+	}
+}
+
+type failingWriter struct{}
+
+func (failingWriter) Write([]byte) (int, error) { return 0, io.ErrShortWrite }
+
+// The node must see a failure of its disk as such.
+func TestErrorOfTheWriterIsNotUnsavable(t *testing.T) {
+	for _, format := range []int{format1, format2} {
+		if err := holding(t, new(numbers(100_000)), format, Options{}).Save(failingWriter{}); err != io.ErrShortWrite {
+			t.Errorf("format %d: %v", format, err)
+		}
+	}
+}
+
+type careless struct {
+	Old, New map[int]int
+	Divisor  int
+}
+
+func (c *careless) Clone() *careless {
+	return &careless{Old: maps.Clone(c.Old), Divisor: 1 / c.Divisor}
+}
+func (c *careless) Hash() uint64 { return uint64(1 / c.Divisor) }
+
+func TestFaultyCloneOrHashLosesNothingAndStopsNobody(t *testing.T) {
+	state := &careless{Old: numbers(2 * cloneSample), New: numbers(1)}
+	m := cloningMachine[careless, int, int]{holding(t, state, format2, Options{})}
+	_, err := m.Hash()
+	wantError(t, err, statemachine.ErrUnsavable, "panic")
+	wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "panic")
+	state.Divisor = 1
+	wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "New: ")
+	state.New = nil
+	saved(t, m.Capture())
+}
+
+type (
+	leasesV1 struct {
+		Leases map[string]string
+		Next   int
+	}
+	poolsV2 struct {
+		Pools map[string]map[string]string
+		Next  int
+	}
+)
+
+func toPools(old *leasesV1, s *poolsV2) error {
+	s.Pools["default"], s.Next = old.Leases, old.Next
+	return nil
+}
+
+func TestDataWithoutAPlaceIsRefusedOrMigrated(t *testing.T) {
+	for _, c := range []struct {
+		format int
+		codec  Codec
+	}{{format1, nil}, {format2, nil}, {format2, gobCodec{}}} {
+		v1 := saved(t, holding(t, &leasesV1{map[string]string{"a": "b"}, 7}, c.format, Options{AppVersion: 1, Codec: c.codec}))
+		for version := range 3 {
+			got, err := loadAs[poolsV2](t, v1, Options{AppVersion: version, Codec: c.codec})
+			if wantError(t, err, nil, "Leases: "); got.Next != 0 {
+				t.Error("a refused snapshot has changed the state")
+			}
+		}
+		opt := Options{AppVersion: 2, Codec: c.codec, Migration: Migrate(1, toPools)}
+		pools, err := loadAs[poolsV2](t, v1, opt)
+		if err != nil || pools.Pools["default"]["a"] != "b" {
+			t.Errorf("%+v: got %+v, %v", c, pools, err)
+		}
+		v2 := saved(t, holding(t, pools, c.format, opt))
+		opt.AppVersion = 3
+		opt.Migration = opt.Migration.Then(Migrate(2, func(old *poolsV2, s *string) error { *s = fmt.Sprint(*old); return nil }))
+		for _, snapshot := range [][]byte{v1, v2} {
+			if got, err := loadAs[string](t, snapshot, opt); err != nil || *got != "{map[default:map[a:b]] 7}" {
+				t.Errorf("%+v: got %s, %v", c, *got, err)
+			}
+		}
+	}
+}
+
+func TestDroppedFieldIsDiscarded(t *testing.T) {
+	type v2 struct {
+		Leases Dropped `json:",omitzero"`
+		Next   int
+	}
+	for _, format := range []int{format1, format2} {
+		got, err := loadAs[v2](t, saved(t, holding(t, &leasesV1{map[string]string{"a": "b"}, 7}, format, Options{})), Options{})
+		if err != nil || got.Next != 7 {
+			t.Fatalf("got %+v, %v", got, err)
+		}
+		if back, err := loadAs[leasesV1](t, saved(t, holding(t, got, format, Options{})), Options{}); err != nil || back.Leases == nil {
+			t.Errorf("the earlier version got %+v, %v", back, err)
+		}
+	}
+}
+
+func TestUnusableMigrationsAreRefused(t *testing.T) {
+	_, err := New(unchanged[poolsV2], &Options{AppVersion: 1, Migration: Migrate(1, toPools)})
+	wantError(t, err, muster.ErrConfig, "must rise")
+	_, err = New(unchanged[int], &Options{AppVersion: 2, Migration: Migrate(1, toPools)})
+	wantError(t, err, muster.ErrConfig, "converts to typed.poolsV2")
+	wantError(t, newError[struct{ Old Dropped }](), muster.ErrConfig, "omitzero")
+}
+
+func TestCommandWithAFieldThatDecodesItselfIsCheckedForUTF8(t *testing.T) {
+	type command struct {
+		Addr  netip.Addr
+		Owner string
+	}
+	m := newReplica(t, func(*int, command, Info) (int, error) { return 0, nil }, Options{}).machine
+	for _, exact := range []bool{false, true} {
+		wantError(t, m.encodeCommand(&envelope{exact: exact}, &command{Owner: "\xff"}), nil, "Owner: a string is not valid UTF-8")
+	}
+}
+
+// BenchmarkSnapshot saves and loads a state of 200,000 records.
+func BenchmarkSnapshot(b *testing.B) {
+	type record struct {
+		Owner  string
+		Serial int
+		Tags   []string
+	}
+	state := map[string]record{}
+	for i := range 200_000 {
+		state[fmt.Sprint("key-", i)] = record{fmt.Sprint("owner-", i), i, []string{"a", "b"}}
+	}
+	for _, format := range []int{format1, format2} {
+		m := holding(b, &state, format, Options{})
+		snapshot := saved(b, m)
+		for name, step := range map[string]func() error{
+			"save": func() error { return m.Save(io.Discard) },
+			"load": func() error { _, err := m.load(bytes.NewReader(snapshot)); return err },
+		} {
+			b.Run(fmt.Sprint(name, "/format", format), func(b *testing.B) {
+				b.ReportAllocs()
+				for b.Loop() {
+					if err := step(); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package typed
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+)
+
+// ResetTime sets [Info.Time] back to the present, if it is more than a minute ahead. That happens if most clocks
+// were wrong, or with muster 0.3.0, which trusted each clock. Why of the node reports it. Correct the clocks first.
+// The times that the apply function has stored in the state don't change.
+//
+// ResetTime makes the cluster require [Feature], and returns [muster.ErrRefused] if a member prevents that. After
+// any error it may be called again.
+func (r *Replica[S, C, R]) ResetTime(ctx context.Context) error {
+	if err := r.catchUp(ctx); err != nil {
+		return err
+	}
+	node := r.node.Load()
+	for isAhead(r.machine.time.Load(), unixNano(node.CommandTime(ctx))) {
+		if err := r.machine.format.require(ctx); err != nil {
+			return fmt.Errorf("reset the time: %w", err)
+		}
+		e := envelope{kind: kindResetTime, exact: true, time: unixNano(node.CommandTime(ctx))}
+		if err := proposeOnce(ctx, node, &e); err != nil && (!isTemporary(err) || !backOff(ctx, math.MaxInt)) {
+			return withContext(ctx, fmt.Errorf("reset the time: %w", err))
+		}
+		if err := r.catchUp(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isAhead(replicated, now int64) bool { return replicated-int64(time.Minute) > now }
+
+// resetTime applies an entry of kindResetTime.
+func (m *machine[S, C, R]) resetTime(now int64) {
+	if c := &m.contents; isAhead(c.time, now) { // not if another member has reset the time meanwhile
+		c.time, c.keys.lastTime = now, now
+		m.publish()
+	}
+}
+
+// ReplicatedTime implements statemachine.Timekeeper.
+func (m *machine[S, C, R]) ReplicatedTime() time.Time {
+	if t := m.time.Load(); t != 0 {
+		return time.Unix(0, t)
+	}
+	return time.Time{}
+}
+
+// unixNano returns t for an envelope. For a time that has no such number it returns 0, which has no effect.
+func unixNano(t time.Time) int64 {
+	if t.Unix() < 0 || t.Unix() >= math.MaxInt64/int64(time.Second) {
+		return 0
+	}
+	return t.UnixNano()
+}
