@@ -76,6 +76,14 @@ func (s *State) Apply(c Command, info typed.Info) (Job, error) { // glue
 	return s.Jobs[c.Job.ID], nil
 }
 
+// Topics returns the workers that may have got a job, so that a command wakes only their requests.
+func (s *State) Topics(c Command, _ Job) (workers []string) {
+	for _, job := range c.Assign {
+		workers = append(workers, job.Worker)
+	}
+	return workers
+}
+
 func (s *State) setStatus(id uint64, status string) {
 	if job, ok := s.Jobs[id]; ok {
 		job.Status = status
@@ -161,7 +169,7 @@ func (s scheduler) routes() *http.ServeMux {
 	mux.Handle("POST /workers/{name}/done/{id}", handler(func(r *http.Request, id uint64) (job Job, err error) {
 		name := r.PathValue("name")
 		if _, err = s.Submit(r.Context(), Command{Op: "ready", Job: Job{ID: id, Worker: name}}); err == nil { // glue
-			_ = s.Wait(r.Context(), func(state *State) bool { job = state.Jobs[state.Workers[name]]; return job.ID != 0 }) // glue
+			_ = s.WaitFor(r.Context(), name, func(state *State) bool { job = state.Jobs[state.Workers[name]]; return job.ID != 0 }) // glue
 		}
 		return job, err
 	}))
