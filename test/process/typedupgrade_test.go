@@ -1,0 +1,95 @@
+package process
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/internal/testkit/depth"
+	"github.com/musterhq/muster/internal/testkit/eventually"
+	"github.com/musterhq/muster/internal/testkit/loopback"
+	"github.com/musterhq/muster/internal/testkit/testproc"
+)
+
+// A program with package typed serves beside the same program with the library of 0.3.0. It can go back until
+// its state needs format 2.
+func TestTypedRollingUpgrade(t *testing.T) {
+	depth.Slow(t)
+	t.Parallel()
+	dir, source, program := t.TempDir(), t.TempDir(), "./"+releasedData+"/typedmember"
+	released, current := filepath.Join(dir, "released"), filepath.Join(dir, "current")
+	testproc.LastRelease.Files(t, source)
+	err := errors.Join(
+		os.CopyFS(filepath.Join(source, "program"), os.DirFS(program)),
+		testproc.Build(t.Context(), source, released, "./program"),
+		testproc.Build(t.Context(), ".", current, program))
+	if err != nil {
+		t.Fatal(err)
+	}
+	clients, peers := loopback.Addrs(t, 3), loopback.Addrs(t, 3)
+	var members [3]*testproc.Process
+	run := func(binary string, indexes ...int) {
+		for _, i := range indexes {
+			if members[i] != nil {
+				members[i].Kill()
+			}
+			members[i] = new(testproc.Process)
+			if err := members[i].Start(binary, filepath.Join(dir, fmt.Sprint("n", i)), clients[i], peers[i], strings.Join(peers, ",")); err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(members[i].Kill)
+		}
+	}
+	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
+	get := func(i int, path, want string) {
+		t.Helper()
+		eventually.NoError(t, path, func() error {
+			resp, err := client.Get("http://" + clients[i] + path)
+			if err != nil {
+				return errors.Join(err, members[i].Alive())
+			}
+			defer resp.Body.Close()
+			if got, _ := io.ReadAll(resp.Body); !strings.Contains(string(got), want) {
+				return fmt.Errorf("got %s, want %s", got, want)
+			}
+			return nil
+		})
+	}
+	count := 0
+	useAll := func() {
+		for i := range members {
+			count++
+			get(i, fmt.Sprint("/a?", count), fmt.Sprint([]int{count}))
+			get(i, fmt.Sprint("/bad?bad", count), "bad word")
+			earlier := max(1, count-3) // its outcome is in a snapshot
+			get(i, fmt.Sprint("/a?", earlier), fmt.Sprint([]int{earlier}))
+			get(i, fmt.Sprint("/bad?bad", earlier), "bad word")
+			get(i, "/backup", "<nil>")
+		}
+	}
+
+	run(released, 0, 1, 2)
+	useAll()
+	run(current, 0)
+	useAll()
+	run(current, 1, 2)
+	useAll()
+	run(released, 2)
+	useAll()
+
+	get(0, "/raw?raw", "[1]")
+	get(0, "/backup", "Raw[0]")
+	run(current, 2)
+	useAll()
+	run(released, 2)
+	eventually.True(t, "the release refuses the directory", func() bool { return !members[2].Running() })
+	if output := members[2].Output(); !strings.Contains(output, "typed-format-2") {
+		t.Errorf("the release printed %s", output)
+	}
+}
