@@ -20,7 +20,6 @@ import (
 	"github.com/musterhq/muster/internal/network/wire"
 	"github.com/musterhq/muster/internal/node/member"
 	"github.com/musterhq/muster/internal/storage/datadir"
-	"github.com/musterhq/muster/internal/storage/fsys"
 	"github.com/musterhq/muster/internal/wait"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -66,7 +65,7 @@ func programChecksum() uint32 {
 	if err != nil {
 		return 0
 	}
-	f, err := fsys.OS.Open(path)
+	f, err := os.Open(path)
 	if err != nil {
 		return 0
 	}

@@ -27,6 +27,7 @@ var realFiles = map[string]string{
 	"internal/etcd/etcdsnap/realfile.go":  "bbolt needs a real file",
 	"internal/etcd/etcdsnap/write.go":     "bbolt needs a real file",
 	"internal/etcd/target/directory.go":   "it resolves symbolic links",
+	"internal/node/replay.go":             "it reads the executable",
 	"kv/options.go":                       "it sets the default",
 	"kv/internal/engine/osfs_other.go":    "it is the default",
 	"kv/internal/engine/osfs_windows.go":  "it is the default",
