@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/testkit/depth"
-	"github.com/musterhq/muster/internal/testkit/eventually"
+	poll "github.com/musterhq/muster/internal/testkit/eventually"
 	"github.com/musterhq/muster/internal/testkit/loopback"
 	"github.com/musterhq/muster/internal/testkit/testproc"
 )
@@ -49,7 +49,7 @@ func TestTypedRollingUpgrade(t *testing.T) {
 	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	get := func(i int, path, want string) {
 		t.Helper()
-		eventually.NoError(t, path, func() error {
+		poll.NoError(t, path, func() error {
 			resp, err := client.Get("http://" + clients[i] + path)
 			if err != nil {
 				return errors.Join(err, members[i].Alive())
@@ -88,8 +88,10 @@ func TestTypedRollingUpgrade(t *testing.T) {
 	run(current, 2)
 	useAll()
 	run(released, 2)
-	eventually.True(t, "the release refuses the directory", func() bool { return !members[2].Running() })
-	if output := members[2].Output(); !strings.Contains(output, "typed-format-2") {
-		t.Errorf("the release printed %s", output)
-	}
+	poll.NoError(t, "the release refuses the directory", func() error {
+		if output := members[2].Output(); members[2].Running() || !strings.Contains(output, "typed-format-2") {
+			return errors.New(output)
+		}
+		return nil
+	})
 }
