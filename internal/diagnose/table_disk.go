@@ -23,7 +23,7 @@ var (
 		"wait: the transfer continues where it stopped; if it fails again, check the network to {name}")
 	SnapshotFailed = reason[func(err error) Reason](event.CodeSnapshotFailed,
 		"this node can't take a snapshot: {error}",
-		"fix the cause; it is tried again every second. Until then the log grows, and new members can't catch up")
+		"fix the cause; the node keeps trying. Until then the log grows, and new members may have to wait")
 	SnapshotSlow = reason[func(time time.Duration) Reason](event.CodeSnapshotSlow,
 		"this node has been taking a snapshot for {time}; until it is finished, the log grows", checkDisk)
 	DiskStalled = reason[func(time time.Duration) Reason](event.CodeDiskStalled,

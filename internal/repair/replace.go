@@ -94,6 +94,7 @@ func (d *Disk) replaceIdentity(id datadir.Identity, joined *wire.JoinReply) erro
 	if d.Log != nil {
 		_ = d.Log.Close() // its content is given up
 	}
+	d.Stale = d.Stale || d.Opened > 0
 	approval := d.state.ApprovalByDefault
 	d.Identity, d.Log, d.Opened, d.state = id, nil, 0, member.JoinedState(joined.Membership)
 	d.state.ApprovalByDefault = approval

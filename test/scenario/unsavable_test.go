@@ -2,8 +2,10 @@ package scenario_test
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -111,4 +113,46 @@ func TestTakeSnapshotContainsTheLastCommand(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A cluster must be able to replace its members while no snapshot can be taken.
+func TestMembersCatchUpWithAnUnsavableState(t *testing.T) {
+	for _, history := range []string{"no snapshot", "snapshots", "re-formed"} {
+		for _, token := range []string{"", muster.NewToken(0)} {
+			subtestInVirtualTime(t, fmt.Sprintf("%s, token %t", history, token != ""), func(t *testing.T) {
+				var faults saveFaults
+				ctx, opt := t.Context(), faults.options(t, 3)
+				configure := opt.Config
+				opt.Config = func(name string, cfg *muster.Config) { configure(name, cfg); cfg.Token = token }
+				c := startCluster(t, opt)
+				c.Stop(ctx, "n3")
+				for i := 0; i < 4 && history != "no snapshot"; i++ {
+					proposeMany(t, c.Leader(ctx), fmt.Sprint(i), 20, 1<<10)
+					time.Sleep(time.Second)
+				}
+				faults.left.Store(1 << 30)
+				proposeMany(t, c.Leader(ctx), "unsaved", 20, 1<<10)
+				if history == "re-formed" {
+					c.Crash()
+					if _, err := muster.ForceNew(c.Dir("n1"), muster.ForceNewOptions{}); err != nil {
+						t.Fatal(err)
+					}
+					c.Wipe("n2")
+					c.Wipe("n3")
+					c.Start()
+				}
+				c.Join(ctx, "n4")
+				c.Start() // n3 lags behind the log
+				c.Ready(ctx)
+				c.Restart()
+				c.Ready(ctx)
+				commands := func(name string) []mustertest.Command { return c.Member(name).Machine.(unsavableJournal).Commands() }
+				for _, name := range c.Running() {
+					if got, want := commands(name), commands("n1"); len(got) < 20 || !slices.Equal(got, want) {
+						t.Errorf("the %d commands of %s differ from the %d of n1", len(got), name, len(want))
+					}
+				}
+			})
+		}
+	}
 }

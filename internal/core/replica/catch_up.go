@@ -58,6 +58,8 @@ type catchUp struct {
 	match    uint64 // highest acknowledged index at the last tick
 	advanced uint64 // last tick at which the member stored an entry, or lacked none
 
+	acceptsUnlisted bool // as of its last heartbeat response
+
 	// The other fields are used in messages only.
 	rounds       int       // finished catch-up rounds
 	disconnects  int       // how often it stopped responding

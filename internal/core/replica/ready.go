@@ -62,8 +62,9 @@ func (r *Replica) ready(rd raft.Ready) {
 		case m.GetType() == raftpb.MsgVote:
 			votes.raft(m)
 		case m.GetType() == raftpb.MsgSnap:
-			r.out.Snapshots = append(r.out.Snapshots, m)
+			r.sendSnapshot(m)
 		default:
+			r.markUnlisted(m)
 			r.noteVoteSent(m)
 			r.markVote(m)
 			r.sends.raft(m)

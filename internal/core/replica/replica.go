@@ -23,6 +23,7 @@ type Config struct {
 	Process        uint64           // identifies this run among the runs of all members; 0 if unknown
 	Earlier        wire.LogSummary  // what an earlier run knew about the log; see SummarizeLog
 	Committed      uint64           // index up to which the log is known to be committed, if its hard state is behind
+	StaleMachine   bool             // the state machine holds data that the empty first snapshot of a cluster can't replace
 	FirstSeq       uint64           // first request number of this run; no earlier run has used it or a higher one
 	Policy         cluster.Policy   // for settings that the cluster's policy leaves at their default
 	Tick           cluster.Duration // length of a tick; only the durations of the policy depend on it. Default 100 ms
@@ -169,6 +170,7 @@ func (r *Replica) Tick() {
 // Step handles a raft message from a peer. The caller has checked that the message comes
 // from the node in From, is for this member, and that both are in the same cluster.
 func (r *Replica) Step(m *raftpb.Message) {
+	m = withReceiver(m)
 	m = unwrapVote(m)
 	switch {
 	case !r.admitLog(m), r.lacksAcknowledged(m), r.rejectsMatched(m):
@@ -185,6 +187,7 @@ func (r *Replica) Step(m *raftpb.Message) {
 	case r.refusesLeadership(m), !r.admitInFailover(m):
 		return
 	}
+	r.noteUnlisted(m)
 	r.noteVoteMessage(m)
 	r.peerHeard(m)
 	if m.GetType() == raftpb.MsgReadIndex && r.confirmRead(m) {

@@ -91,7 +91,7 @@ func (r *Replica) whyAnnounced() []event.Reason {
 // was restarted with another name, address or zone.
 func (r *Replica) updateOwnEntry() {
 	have, ok := r.membership.Member(r.cfg.Self.ID)
-	if len(r.membership.Members) == 0 {
+	if r.Unlisted() {
 		have, ok = r.cfg.Admitted, r.cfg.Admitted.ID == r.cfg.Self.ID
 	}
 	want := have.Renewed(r.cfg.Self)

@@ -25,6 +25,8 @@ type storage struct {
 	conf   uint64           // index of the last applied configuration change
 	wanted bool             // raft needs a newer snapshot
 	err    error            // why the log could not be read; see Replica.LogError
+
+	unsavable bool // see Replica.SetUnsavable
 }
 
 var _ raft.Storage = (*storage)(nil)
@@ -72,13 +74,12 @@ func (s *storage) Term(i uint64) (uint64, error) {
 func (s *storage) FirstIndex() (uint64, error) { return s.log.FirstIndex(), nil }
 func (s *storage) LastIndex() (uint64, error)  { return s.log.LastIndex(), nil }
 
-// Snapshot implements raft.Storage. It never returns a snapshot that is older than the
-// last configuration change: a new member that is missing in its configuration would
-// ignore the snapshot and wait for ever. Nor does it return one that ends before the log
-// begins.
+// Snapshot implements raft.Storage. It asks for a new snapshot if the newest one is older than the last configuration
+// change, because a new member is not listed in it; older_snapshot.go has the exception. It never returns a snapshot
+// that ends before the log begins.
 func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	index := s.newest.GetMetadata().GetIndex()
-	if index == 0 || index < s.conf || index+1 < s.log.FirstIndex() {
+	if index == 0 || index < s.conf && !s.unsavable || index+1 < s.log.FirstIndex() {
 		s.wanted = true
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}

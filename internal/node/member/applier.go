@@ -226,8 +226,10 @@ func canRetryCheckpoint(err error) bool {
 }
 
 func (a *Applier) restore(j ApplyJob) error {
-	if err := a.Machine.Restore(j.Restore.Dir(), j.Restore.Index); err != nil {
-		return fmt.Errorf("state machine: restore the snapshot at index %d: %w", j.Restore.Index, err)
+	if j.Restore.Index > GenesisIndex { // the first snapshot of a cluster has no files, and the machine is still empty
+		if err := a.Machine.Restore(j.Restore.Dir(), j.Restore.Index); err != nil {
+			return fmt.Errorf("state machine: restore the snapshot at index %d: %w", j.Restore.Index, err)
+		}
 	}
 	a.through = j.Restore.Index
 	a.opened = max(a.opened, a.through)

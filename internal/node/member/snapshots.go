@@ -223,6 +223,7 @@ func (m *Member) snapshotDone(err error) {
 		return
 	}
 	previous := m.snapshots.err
+	m.rep.SetUnsavable(errors.Is(previous, statemachine.ErrUnsavable) && errors.Is(err, statemachine.ErrUnsavable))
 	m.snapshots.taking, m.snapshots.err, m.snapshots.failed = false, err, m.snapshots.attempts
 	if errors.Is(err, snapshot.ErrDamaged) && !errors.Is(err, statemachine.ErrDamaged) {
 		err = fmt.Errorf("%w: %w", statemachine.ErrDamaged, err) // the files came from the state machine

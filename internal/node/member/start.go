@@ -191,6 +191,7 @@ func (m *Member) startReplica() error {
 		Process:         m.cfg.processID(),
 		Earlier:         m.runs.log,
 		Committed:       known,
+		StaleMachine:    m.disk.Stale,
 		FirstSeq:        m.cfg.Epoch<<bootBits | 1,
 		Policy:          m.cfg.Policy,
 		Tick:            cluster.Duration(m.cfg.Heartbeat),

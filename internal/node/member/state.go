@@ -25,6 +25,7 @@ type Disk struct {
 	Pin       *datadir.PinFile // nil if no pin file is configured
 	Machine   statemachine.Machine
 	Opened    uint64 // result of Machine.Open
+	Stale     bool   // the machine holds the state of an earlier identity, although Opened is 0
 	TornLog   bool   // see [raftlog.Log.Torn]; missing entries then mean damage, not an old copy of the disk
 }
 
@@ -54,7 +55,7 @@ type State struct {
 	// among them belong to that cluster, but have to join it. Earlier releases ignore the field.
 	RestoreSeeds []string `json:"restore_seeds,omitempty"`
 	// Hint is the membership at the time when the node was added to its cluster. It is used
-	// until the first snapshot has arrived.
+	// until the node has applied its own addition.
 	Hint *cluster.Membership `json:"hint,omitempty"`
 	// RolledBack explains why the cluster doesn't trust this disk any more, or is "". See
 	// ErrRolledBack.

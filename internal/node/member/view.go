@@ -101,7 +101,8 @@ func (m *Member) newView() *View {
 		v.OtherClusters = m.otherClusterAddrs()
 		v.CutOff = m.rep.CutOff()
 		v.peerAddrs, v.known = maps.Clone(m.peerAddrs), m.runs.known
-		if len(v.Status.Members) == 0 { // the node was added, but has no snapshot yet
+		if m.rep.Unlisted() {
+			v.Status.Members = nil
 			for _, mem := range v.Membership.Members {
 				v.Status.Members = append(v.Status.Members, cluster.MemberStatus{Member: mem})
 			}
@@ -121,13 +122,11 @@ func (m *Member) newView() *View {
 	return v
 }
 
-// Membership returns the membership at the applied index. Before the first snapshot has
-// arrived, it returns the membership at the time when this node was added.
+// Membership returns the membership at the applied index. Until this node has applied its own
+// addition, it returns the membership at the time of that addition.
 func (m *Member) Membership() cluster.Membership {
-	if m.rep != nil {
-		if all := m.rep.Membership(); len(all.Members) > 0 {
-			return all
-		}
+	if m.rep != nil && (m.state.Hint == nil || !m.rep.Unlisted()) {
+		return m.rep.Membership()
 	}
 	if m.state.Hint != nil {
 		return m.state.Hint.Clone()

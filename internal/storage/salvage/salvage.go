@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -135,6 +136,12 @@ func (r *Remains) findMembers() error {
 		return err
 	}
 	r.Alone = len(r.Membership.Members) == 1
+	if hint := r.State.Hint; r.Alone && hint != nil {
+		// The log of a new member may end before its own addition. The only member is then another one.
+		only := r.Membership.Members[0].ID
+		_, listed := hint.Member(only)
+		r.Alone = listed && !slices.Contains(r.met, only)
+	}
 	if !r.Exact || r.OpenEnd { // a lost entry may have added a member, which would have connected
 		r.Alone = r.Alone && metErr == nil
 		for _, id := range r.met {

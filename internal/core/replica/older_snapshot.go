@@ -1,0 +1,70 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/musterhq/muster/cluster"
+)
+
+// A leader normally sends a snapshot that is newer than the last configuration change. While its state can't be saved,
+// it has no such snapshot, and no lost member could be replaced. It then sends the snapshot that it has, and the log
+// after it. A new member is not listed in that snapshot, and learns of its own addition from the log.
+
+// acceptsUnlisted is the RejectHint of a heartbeat response whose sender accepts a snapshot that doesn't list it. Raft
+// doesn't use that field in heartbeat responses. Earlier releases never set it, and wait for a newer snapshot.
+const acceptsUnlisted = 1
+
+// SetUnsavable records whether the state machine keeps refusing to write a snapshot.
+func (r *Replica) SetUnsavable(unsavable bool) { r.storage.unsavable = unsavable }
+
+// Unlisted reports whether the applied index is still below the entry that has added this member.
+func (r *Replica) Unlisted() bool {
+	if _, listed := r.membership.Member(r.cfg.Self.ID); listed {
+		return false
+	}
+	_, removed := r.membership.Tombstone(r.cfg.Self.ID)
+	return !removed
+}
+
+// markUnlisted sets acceptsUnlisted in the heartbeat responses of a new member.
+func (r *Replica) markUnlisted(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeatResp && !r.cfg.StaleMachine && r.Unlisted() {
+		m.RejectHint = new(uint64(acceptsUnlisted))
+	}
+}
+
+// noteUnlisted records whether the sender of a heartbeat response has set acceptsUnlisted.
+func (r *Replica) noteUnlisted(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeatResp && r.termStart > 0 {
+		r.peers.catchUpOf(cluster.NodeID(m.GetFrom())).acceptsUnlisted = m.GetRejectHint() == acceptsUnlisted
+	}
+}
+
+// sendSnapshot passes a MsgSnap to the caller, unless its receiver needs a newer snapshot.
+func (r *Replica) sendSnapshot(m *raftpb.Message) {
+	if to := cluster.NodeID(m.GetTo()); !listsReceiver(m) && !r.peers.catchUpOf(to).acceptsUnlisted {
+		r.SnapshotSent(to, false)
+		return
+	}
+	r.out.Snapshots = append(r.out.Snapshots, m)
+}
+
+func listsReceiver(m *raftpb.Message) bool {
+	conf := m.GetSnapshot().GetMetadata().GetConfState()
+	return slices.Contains(slices.Concat(conf.GetVoters(), conf.GetVotersOutgoing(), conf.GetLearners()), m.GetTo())
+}
+
+// withReceiver adds the receiver of a MsgSnap to the snapshot's learners if it is not listed, because raft would ignore
+// the snapshot. That changes no quorum, and a committed entry after the snapshot adds the same learner.
+func withReceiver(m *raftpb.Message) *raftpb.Message {
+	if m.GetType() != raftpb.MsgSnap || m.GetSnapshot().GetMetadata().GetConfState() == nil || listsReceiver(m) {
+		return m
+	}
+	m = proto.CloneOf(m)
+	conf := m.GetSnapshot().GetMetadata().GetConfState()
+	conf.Learners = append(conf.Learners, m.GetTo())
+	return m
+}
