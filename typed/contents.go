@@ -2,7 +2,6 @@ package typed
 
 import (
 	"fmt"
-	"io"
 	"reflect"
 
 	"github.com/musterhq/muster/statemachine"
@@ -17,6 +16,8 @@ type contents[S, R any] struct {
 	version  int
 	sessions sessionTable[R]
 	keys     keyTable
+
+	unreported []byte // see reports.save; only set to pass it to or from a snapshot
 }
 
 func newState[S any]() *S {
@@ -68,63 +69,4 @@ func (p *program[S, C, R]) hashState(state *S, budget int) (_ uint64, err error)
 			"give it a Hash method, or a Clone method if it is large", "type", reflect.TypeFor[S]().String())
 	}
 	return sum, nil
-}
-
-// cloningMachine is a machine whose state has a Clone method.
-type cloningMachine[S, C, R any] struct{ *machine[S, C, R] }
-
-// Capture implements statemachine.MemoryCapturer.
-func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
-	if m.isPaused() {
-		return &captured[S, C, R]{err: errPaused}
-	}
-	m.mu.Lock() // cloning a copy-on-write structure changes the original
-	defer m.mu.Unlock()
-	c := m.contents
-	state, err := m.cloneState()
-	if m.badClone = err != nil; err != nil {
-		return &captured[S, C, R]{err: unsavable(fmt.Errorf("the Clone method of %v gives no true copy: %w", reflect.TypeFor[S](), err))}
-	}
-	c.state, c.sessions, c.keys.positions = state, c.sessions.clone(), nil
-	return &captured[S, C, R]{program: m.program, contents: c}
-}
-
-// cloneSample is the number of elements of each map or slice in which a clone is compared with the state.
-const cloneSample = 2000
-
-// cloneState returns a copy of the state. A snapshot is verified against that copy, so a field that Clone forgets
-// must be found here. Commands wait meanwhile, so only a sample is compared. After a failure all is compared,
-// because some later sample would miss the difference.
-func (m cloningMachine[S, C, R]) cloneState() (_ *S, err error) {
-	defer exact.Recover(&err)
-	state := m.clone(m.contents.state)
-	rules := exact.Rules{Level: exact.Equivalent, ExportedOnly: true, Sample: cloneSample}
-	if m.badClone {
-		rules.Sample = unlimited
-	}
-	_, err = rules.Compare(m.contents.state, state)
-	return state, err
-}
-
-// captured is a copy of the contents that later commands don't change.
-type captured[S, C, R any] struct {
-	program  *program[S, C, R]
-	contents contents[S, R]
-	err      error // why there is no copy
-}
-
-// Save implements statemachine.Saver.
-func (c *captured[S, C, R]) Save(w io.Writer) error {
-	if c.err != nil {
-		return c.err
-	}
-	return c.program.save(w, &c.contents)
-}
-
-// Hash implements statemachine.Hasher.
-func (c *captured[S, C, R]) Hash() (uint64, error) {
-	if c.err != nil {
-		return 0, c.err
-	}
-	return c.program.hash(&c.contents, unlimited)
 }

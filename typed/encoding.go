@@ -41,7 +41,7 @@ func newCoder(t reflect.Type, codec Codec, isState bool) (coder, error) {
 	case marshals != unmarshals:
 		return c, fmt.Errorf("%v must have both MarshalBinary and UnmarshalBinary, or neither", t)
 	default:
-		c.exact, c.fallible = true, fallible
+		c.exact, c.fallible = true, fallible || exact.CallsMethods(t)
 		return c, err
 	}
 	return c, nil

@@ -24,7 +24,7 @@ var (
 	// ErrPanicked means that the apply function panicked. The members log the stack and continue
 	// with the state as the function left it, because a command that stopped one member would stop
 	// all, at every start. As with ErrUnknownCommand, this member stops only if a later application version
-	// has applied the command without a panic. Such an error is also an ErrRejected.
+	// has changed the state differently. Such an error is also an ErrRejected.
 	ErrPanicked = errors.New("the apply function panicked")
 
 	// ErrKeyReused means that the idempotency key was used for a different command before. The
@@ -32,7 +32,8 @@ var (
 	ErrKeyReused = errors.New("the idempotency key was used for a different command")
 
 	// ErrResultLost means that the command was applied once, but its result or rejection is not
-	// available: it can't be encoded, or it was dropped because of [Options.MaxResultBytes].
+	// available: it can't be encoded, it has a field that this version lacks, or it was dropped
+	// because of [Options.MaxResultBytes].
 	ErrResultLost = errors.New("the command was applied, but its result is lost")
 )
 

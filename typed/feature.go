@@ -99,7 +99,7 @@ func (r *Replica[S, C, R]) chooseFormat(ctx context.Context, e *envelope, comman
 	return nil
 }
 
-// limiter allows something once in each second.
+// limiter limits a check to one in each second of the clock.
 type limiter struct{ second atomic.Int64 }
 
 func (l *limiter) allow() bool {

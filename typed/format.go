@@ -34,15 +34,15 @@ const (
 	kindDismiss   = 6
 )
 
-// reportedFlag is set in the byte of the kind if envelope.reported is true, and a zero byte follows. That is
+// awaitsReportFlag is set in the byte of the kind if envelope.awaitsReport is true, and a zero byte follows. That is
 // a longer form of the same uvarint, so muster 0.3.0 can read it.
-const reportedFlag = 0x80
+const awaitsReportFlag = 0x80
 
 // envelope is a command with the data that the members need to apply it exactly once.
 type envelope struct {
-	kind     uint64
-	exact    bool // the entry has format 2
-	reported bool // the submitting member returns no result before the log has a report of it
+	kind         uint64
+	exact        bool // the entry has format 2
+	awaitsReport bool // the submitting member returns no result before the log has a report of it
 
 	program int   // application version of the member that has submitted the command
 	version int   // application version that the cluster required at that time
@@ -78,8 +78,8 @@ func (e *envelope) encode() []byte {
 	if e.exact {
 		b[4] = format2
 	}
-	if e.reported {
-		b = append(b[:5], b[5]|reportedFlag, 0)
+	if e.awaitsReport {
+		b = append(b[:5], b[5]|awaitsReportFlag, 0)
 	}
 	b = appendUvarints(b, uint64(e.program), uint64(e.version))
 	b = binary.BigEndian.AppendUint64(b, uint64(e.time))
@@ -107,7 +107,7 @@ func (e *envelope) decode(data []byte) error {
 	if format > format2 {
 		return errLaterFormat
 	}
-	e.exact, e.reported = format == format2, len(r.data) > 0 && r.data[0]&reportedFlag != 0
+	e.exact, e.awaitsReport = format == format2, len(r.data) > 0 && r.data[0]&awaitsReportFlag != 0
 	e.kind, e.program, e.version = r.uvarint(), r.upTo(math.MaxInt), r.upTo(math.MaxInt)
 	e.time, e.retryAfter = int64(r.fixed()), r.uvarint()
 	switch e.kind {

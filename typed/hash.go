@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"math"
 	"reflect"
-	"sync"
 	"time"
 
 	"github.com/musterhq/muster/typed/internal/exact"
@@ -17,7 +16,8 @@ import (
 // fields. Zero, nil and empty values hash to 0 and add nothing to the hash of a struct, so the
 // hash survives encodings that omit them, and new fields that are not used yet.
 //
-// The hashes of commands are stored in the log, so they must not change.
+// The hashes of commands are stored in the log, and those of states are compared after a restart. So they
+// must not change.
 type hasher struct {
 	// unordered makes the hash of a value that encodes itself depend only on how often each byte
 	// occurs, because such a value may write a map in any order.
@@ -27,6 +27,7 @@ type hasher struct {
 	partial bool // a part of the value was left out
 	endless bool // the value refers to itself or is too deep, and the hash is invalid
 	depth   int
+	known   map[pointed]uint64     // the hashes of deep pointers, which may be reached on many paths
 	outer   map[reflect.Value]bool // the values below shallowDepth that are being hashed
 }
 
@@ -126,20 +127,52 @@ func (h *hasher) hash(v reflect.Value, budget int) uint64 {
 			h.partial = true
 			return 0
 		}
-		sum = h.hash(v.Elem(), budget)
+		sum = h.hashPointed(v.Elem(), budget)
 		if !h.unordered {
 			return mix(1, sum) // a pointer to an empty struct often selects the kind of a command
 		}
 	case reflect.Struct:
-		for _, f := range layout.fields {
-			if x := h.hash(v.Field(f.index), share(budget, layout.containers)); x != 0 {
-				sum += mix(f.name, x)
-			}
-		}
+		return h.hashFields(v, layout, budget)
 	case reflect.Slice, reflect.Array:
 		return h.hashElements(v, budget)
 	case reflect.Map:
 		return h.hashMap(v, budget)
+	}
+	return sum
+}
+
+// pointed is a value behind a pointer, with the budget for its hash.
+type pointed struct {
+	value  reflect.Value
+	budget int
+}
+
+func (h *hasher) hashPointed(v reflect.Value, budget int) uint64 {
+	if h.shallow || h.depth < shallowDepth/2 || !v.CanAddr() {
+		return h.hash(v, budget)
+	}
+	sum, ok := h.known[pointed{v, budget}]
+	if !ok {
+		if sum = h.hash(v, budget); h.known == nil {
+			h.known = map[pointed]uint64{}
+		}
+		h.known[pointed{v, budget}] = sum
+	}
+	return sum
+}
+
+func (h *hasher) hashFields(v reflect.Value, l *layout, budget int) (sum uint64) {
+	if budget != unlimited {
+		budget = share(budget, l.usedContainers(v))
+	}
+	for _, f := range l.fields {
+		switch x := h.hash(v.Field(f.index), budget); {
+		case x == 0:
+		case h.unordered:
+			sum += mix(f.jsonName, x)
+		default:
+			sum += mix(f.name, x)
+		}
 	}
 	return sum
 }
@@ -228,6 +261,9 @@ func (h *hasher) hashEncoded(v reflect.Value, l *layout, budget int) (sum uint64
 	if !h.unordered {
 		return hashBytes(data), true
 	}
+	if bytes.Equal(data, l.zero()) {
+		return 0, true // a new field that is not used yet
+	}
 	var counts [256]uint64
 	for _, b := range data {
 		counts[b]++
@@ -251,11 +287,6 @@ func (h *hasher) encode(v reflect.Value) (_ []byte, err error) {
 		}
 	}
 	return binary.MarshalBinary()
-}
-
-func encodesItself(t reflect.Type) bool {
-	return exact.Implements[json.Marshaler](t) || exact.Implements[encoding.TextMarshaler](t) ||
-		exact.Implements[encoding.BinaryMarshaler](t)
 }
 
 // remaining subtracts the size of v in elements from budget. It stops when the result is negative.
@@ -286,38 +317,4 @@ func remaining(v reflect.Value, budget int) int {
 		}
 	}
 	return budget
-}
-
-// layout is what a hasher needs to know about a type.
-type layout struct {
-	encodesItself bool
-	embedded      int     // index of an embedded field that encodes itself, or -1
-	fields        []field // the fields that are encoded
-	containers    int     // the number of those that may hold any number of elements
-}
-
-type field struct {
-	index int
-	name  uint64 // hash of the name
-}
-
-var layouts sync.Map // from reflect.Type to *layout
-
-func layoutOf(t reflect.Type) *layout {
-	if l, ok := layouts.Load(t); ok {
-		return l.(*layout)
-	}
-	l := &layout{encodesItself: encodesItself(t), embedded: embedded(t, encodesItself)}
-	for i := 0; t.Kind() == reflect.Struct && i < t.NumField(); i++ {
-		f := t.Field(i)
-		if f.Tag.Get("json") == "-" || !f.IsExported() && (!f.Anonymous || f.Type.Kind() != reflect.Struct) {
-			continue
-		}
-		l.fields = append(l.fields, field{i, hashString(f.Name)})
-		if !isFlat(f.Type) {
-			l.containers++
-		}
-	}
-	layouts.Store(t, l)
-	return l
 }

@@ -3,7 +3,6 @@ package typed
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -25,6 +24,9 @@ func (p *program[S, C, R]) load(from io.Reader) (contents[S, R], error) {
 	c.version, c.seq, c.time = r.upTo(math.MaxInt), r.uvarint(), int64(r.uvarint())
 	c.sessions.load(r)
 	c.keys.load(r, p.opt.MaxResultBytes)
+	if format == format2 {
+		c.unreported = bytes.Clone(r.bytes())
+	}
 	state, err := findState(format, r, in)
 	switch {
 	case err != nil:
@@ -71,10 +73,10 @@ func readHead(in *bufio.Reader) (format uint64, head []byte, err error) {
 type encodedState struct {
 	stream    io.Reader // from package exact; nil if the state's coder has written data
 	data      []byte
-	inventory exact.Inventory
+	inventory *exact.Inventory // only in format 2
 }
 
-// findState reads the end of the head. rest has what follows the head.
+// findState reads the last fields of the head, which say where the state is. rest is the snapshot after the head.
 func findState(format uint64, head *reader, rest io.Reader) (s encodedState, err error) {
 	if format == format1 {
 		return encodedState{data: head.bytes()}, nil
@@ -83,7 +85,7 @@ func findState(format uint64, head *reader, rest io.Reader) (s encodedState, err
 	case stateExact:
 		return encodedState{stream: rest}, nil
 	case stateCoded:
-		s.inventory.Values = head.upTo(math.MaxInt)
+		s.inventory = &exact.Inventory{Values: head.upTo(math.MaxInt)}
 		for range head.count(1) {
 			s.inventory.Fields = append(s.inventory.Fields, string(head.bytes()))
 		}
@@ -93,11 +95,14 @@ func findState(format uint64, head *reader, rest io.Reader) (s encodedState, err
 	return s, errMalformed
 }
 
-func (s encodedState) decode(c coder, state any, strictness exact.Strictness) error {
+func (s encodedState) decode(c coder, state any) error {
 	if s.stream != nil {
-		return exact.Decode(s.stream, state, strictness)
+		return exact.Decode(s.stream, state, exact.Strict)
 	}
-	return cmp.Or(c.decode(s.data, state, strictness), s.inventory.Check(state))
+	if err := c.decode(s.data, state, exact.Strict); err != nil || s.inventory == nil {
+		return err
+	}
+	return s.inventory.Check(state)
 }
 
 // decodeState decodes a state that the application version writer has saved.
@@ -105,10 +110,17 @@ func (p *program[S, C, R]) decodeState(encoded encodedState, writer int, state *
 	if m := p.opt.Migration; m.covers(writer) {
 		return m.migrate(encoded, writer, p.opt.Codec, state)
 	}
-	if writer > p.opt.AppVersion {
-		return encoded.decode(p.states, state, exact.IgnoreEmpty) // it writes its new fields before it uses them
+	err := encoded.decode(p.states, state)
+	if _, ownMethods := p.states.codec.(binaryCodec); err != nil || p.states.codec == nil || ownMethods || encoded.inventory != nil {
+		return err
 	}
-	return encoded.decode(p.states, state, exact.Strict)
+	// Format 1 has no inventory, so only the size can show that Options.Codec has ignored a field. The size varies
+	// a little for equal states, for example with the order of a map.
+	again, err := p.states.encode(state)
+	if was := len(encoded.data); err == nil && len(again) < was-was/10-64 {
+		return fmt.Errorf("the codec has ignored a part of the state: %d bytes were saved, and %d are left", was, len(again))
+	}
+	return nil
 }
 
 func (t *sessionTable[R]) load(r *reader) {

@@ -36,9 +36,9 @@ type machine[S, C, R any] struct {
 	lastHeld atomic.Pointer[heldEntry] // the newest entry that waits for the end of the pause, or nil
 
 	// Only the goroutine that applies commands uses these fields.
-	pause    pause
-	command  C    // memory for the command that is being applied
-	badClone bool // the last clone has differed from the state
+	pause   pause
+	command C // memory for the command that is being applied
+	clones  cloneCheck
 }
 
 // errForgotten is the outcome of a retry whose earlier attempts may have been forgotten.
@@ -124,6 +124,9 @@ func (m *machine[S, C, R]) applyOnce(e *envelope, undecoded error) outcome[R] {
 
 	c.seq++
 	value, rejected := m.call(Info{Seq: c.seq, Time: time.Unix(0, c.time).UTC(), Version: c.version}, undecoded)
+	if e.awaitsReport && e.program <= m.opt.AppVersion {
+		m.reports.addUnreported(c.seq)
+	}
 	o := outcome[R]{seq: c.seq, isValue: true, value: value}
 	if rejected != nil {
 		o = outcome[R]{seq: c.seq, stored: rejected.store(), err: rejected}
@@ -191,7 +194,9 @@ func (m *machine[S, C, R]) Save(w io.Writer) error {
 	if m.isPaused() {
 		return errPaused
 	}
-	return m.save(w, &m.contents)
+	c := m.contents
+	c.unreported = m.reports.save()
+	return m.save(w, &c)
 }
 
 // Load implements statemachine.Memory. After an error the machine is unchanged.
@@ -206,7 +211,7 @@ func (m *machine[S, C, R]) Load(r io.Reader) error {
 	defer m.keysMu.Unlock()
 	m.contents = loaded
 	m.endPause()
-	m.reports.reset(loaded.seq)
+	m.reports.load(loaded.seq, loaded.unreported)
 	m.publish()
 	m.waiters.wakeAll()
 	return nil

@@ -484,3 +484,16 @@ func TestRetryKeepsTheTypeOfAnError(t *testing.T) {
 		}
 	}
 }
+
+func TestDismissalIsNoticedAfterASnapshot(t *testing.T) {
+	m := newCounts(t, Options{AppVersion: 2})
+	m.format.required.Store(true)
+	for i, name := range []string{"unknown", "a"} {
+		e := inSession(uint64(i+1), name)
+		e.program, e.awaitsReport = 2, true
+		run(m, e)
+	}
+	m.Load(bytes.NewReader(saved(t, cloningMachine[counts, count, int]{m}.Capture())))
+	want(t, m, *(&report{kind: kindDismiss, first: 1, last: 1}).envelope(), 0, nil)
+	want(t, m, *(&report{kind: kindDismiss, first: 2, last: 2}).envelope(), 0, errStop)
+}

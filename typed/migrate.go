@@ -57,8 +57,8 @@ func (m *Migration) check(to reflect.Type, below int, codec Codec) error {
 	case m.to != to:
 		return fmt.Errorf("the migration from version %d converts to %v, but a %v is needed", m.version, m.to, to)
 	case m.version < 0 || m.version >= below:
-		return fmt.Errorf("the migration from version %d is followed by version %d; "+
-			"the versions must rise from 0 or more to Config.AppVersion", m.version, below)
+		return fmt.Errorf("the version of a migration is %d, but must be at least 0 and less than %d, "+
+			"which is Config.AppVersion or the version of the next migration", m.version, below)
 	}
 	if _, err := newCoder(m.from, codec, true); err != nil {
 		return fmt.Errorf("the migration from version %d: %w", m.version, err)
@@ -79,7 +79,7 @@ func (m *Migration) migrate(encoded encodedState, writer int, codec Codec, state
 		}
 	} else {
 		c, _ := newCoder(m.from, codec, true) // check has returned the error
-		err = encoded.decode(c, old, exact.Strict)
+		err = encoded.decode(c, old)
 	}
 	if err == nil {
 		err = m.convert(old, state)

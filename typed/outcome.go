@@ -76,9 +76,9 @@ func (p *program[S, C, R]) result(o outcome[R]) (zero R, err error) {
 	}
 	result := new(R)
 	if o.stored[0] == storedExact {
-		err = exact.Unmarshal(o.stored[1:], result, exact.IgnoreUnknown)
+		err = exact.Unmarshal(o.stored[1:], result, exact.TrustMethods)
 	} else {
-		err = p.results.decode(o.stored[1:], result, exact.IgnoreUnknown)
+		err = p.results.decode(o.stored[1:], result, exact.TrustMethods)
 	}
 	if err != nil {
 		return zero, fmt.Errorf("%w: %w", ErrResultLost, err)

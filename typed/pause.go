@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync/atomic"
 
@@ -20,9 +21,9 @@ var errPaused = unsavable(errors.New("this member waits to learn whether a later
 
 // dispute is a command of a later version on which this member has failed.
 type dispute struct {
-	failure  failure
-	reported bool  // see envelope
-	err      error // with which the member stops if it must
+	failure      failure
+	awaitsReport bool  // see envelope
+	err          error // with which the member stops if it must
 
 	// Only sendReports changes these fields.
 	queries  atomic.Int64 // the number that were committed without an answer
@@ -64,15 +65,23 @@ func (m *machine[S, C, R]) isPaused() bool { return m.disputed.Load() != nil }
 // isDisputed reports whether the machine pauses at the command. Any goroutine may call it.
 func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 	d := m.disputed.Load()
-	return d != nil && d.failure.seq() == seq
+	return d != nil && d.failure.seq == seq
 }
+
+// failureBudget is the number of elements of the state that are hashed for a failure.
+const failureBudget = 1000
 
 // noteRejection records that the last command was rejected, and begins a pause if the command is disputed.
 func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
-	f := failureOf(m.contents.seq, r.panicked)
+	f := failure{seq: m.contents.seq, cause: r.cause}
+	disputed := e.program > m.opt.AppVersion && r.cause != causeError
+	if disputed || e.awaitsReport && e.program <= m.opt.AppVersion {
+		h := hasher{unordered: true, shallow: true}
+		f.state = mix(1, h.hash(reflect.ValueOf(m.contents.state).Elem(), failureBudget))
+	}
 	m.reports.addFailure(f)
-	if e.program > m.opt.AppVersion && (r.unknown || r.panicked) {
-		m.disputed.Store(&dispute{failure: f, reported: e.reported, err: m.notUnderstood("a command", e.program, r.err)})
+	if disputed {
+		m.disputed.Store(&dispute{failure: f, awaitsReport: e.awaitsReport, err: m.notUnderstood("a command", e.program, r.err)})
 		m.reports.wake()
 	}
 }
@@ -111,7 +120,7 @@ func (m *machine[S, C, R]) applyReport(e *envelope) error {
 	case x.kind != kindQuery:
 		m.pause.answers = append(m.pause.answers, x)
 		return m.resume()
-	case !d.reported && d.queries.Load() >= maxQueries:
+	case !d.awaitsReport && d.queries.Load() >= maxQueries:
 		return fmt.Errorf("%w (no running member knows whether that version has applied the command)", d.err)
 	}
 	return nil
@@ -122,18 +131,18 @@ func (m *machine[S, C, R]) resume() (err error) {
 	p := &m.pause
 	for {
 		if d := m.disputed.Load(); d != nil {
-			i := slices.IndexFunc(p.answers, func(x report) bool { return x.covers(d.failure.seq()) })
+			i := slices.IndexFunc(p.answers, func(x report) bool { return x.covers(d.failure.seq) })
 			if i < 0 {
 				return nil
 			}
 			if p.answers[i].kind == kindDismiss {
 				m.opt.Logger.Warn("a command of a later version is rejected, because no member with that version responds",
-					"seq", d.failure.seq())
+					"seq", d.failure.seq)
 				m.reports.dismissed.Store(true)
-			} else if !slices.Contains(p.answers[i].failures, d.failure) {
+			} else if !slices.ContainsFunc(p.answers[i].failures, d.failure.agrees) {
 				return d.err
 			}
-			p.answers = slices.DeleteFunc(p.answers, func(x report) bool { return x.last <= d.failure.seq() })
+			p.answers = slices.DeleteFunc(p.answers, func(x report) bool { return x.last <= d.failure.seq })
 			m.disputed.Store(nil)
 		}
 		close(p.held[0].done)

@@ -11,13 +11,13 @@ import (
 
 // rejection is an error of the apply function.
 type rejection struct {
-	err               error    // nil in a copy
-	unknown, panicked bool     // err is an ErrUnknownCommand, or an ErrPanicked
-	texts             []string // of err, and then of all errors that err wraps
-	values            []string // those errors that can be encoded, each after its valuePrefix
+	err    error    // nil if the rejection was decoded from a stored outcome
+	cause  uint64   // see failure
+	texts  []string // of err, and then of all errors that err wraps
+	values []string // those errors that can be encoded, each after its valuePrefix
 }
 
-// valueMark begins a stored value, which muster 0.3.0 takes for one more text.
+// valueMark begins the stored value of an error. muster 0.3.0 reads such a value as the text of another wrapped error.
 const valueMark = "\x00value "
 
 // valuePrefix returns the beginning of a stored error of type t.
@@ -27,7 +27,13 @@ func valuePrefix(t reflect.Type) string { return valueMark + t.String() + "\x00"
 const maxTexts = 16
 
 func newRejection(err error) *rejection {
-	r := &rejection{err: err, unknown: errors.Is(err, ErrUnknownCommand), panicked: errors.Is(err, ErrPanicked)}
+	r := &rejection{err: err}
+	switch {
+	case errors.Is(err, ErrPanicked):
+		r.cause = causePanic
+	case errors.Is(err, ErrUnknownCommand):
+		r.cause = causeUnknown
+	}
 	r.record(err)
 	return r
 }
@@ -57,7 +63,7 @@ func (r *rejection) recordValue(err error) {
 	copied := reflect.New(v.Type())
 	copied.Elem().Set(v)
 	if value := exact.WithUnexported(copied.Interface()); value != nil {
-		if data, err := exact.Append([]byte(valuePrefix(reflect.TypeOf(err))), value); err == nil && len(data) <= maxValueBytes {
+		if data, ok := exact.AppendSmall([]byte(valuePrefix(reflect.TypeOf(err))), value, maxValueBytes); ok {
 			r.values = append(r.values, string(data))
 		}
 	}
@@ -85,7 +91,7 @@ func loadRejection(data []byte) error {
 	return &copied
 }
 
-// As decodes an error of the target's type if r is a copy.
+// As decodes an error of the target's type if r was decoded.
 func (r *rejection) As(target any) bool {
 	t := reflect.TypeOf(target).Elem()
 	prefix := valuePrefix(t)
@@ -109,7 +115,7 @@ func (r *rejection) Error() string { return r.texts[0] }
 
 func (r *rejection) Unwrap() error { return r.err }
 
-// Is compares texts if r is a copy, because an error has no other identity that is the same in
+// Is compares texts if r was decoded, because an error has no other identity that is the same in
 // another process. An application's error may have the same text as one of muster's by chance.
 func (r *rejection) Is(target error) bool {
 	if target == ErrRejected {

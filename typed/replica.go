@@ -199,6 +199,9 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := r.machine.reports.await(ctx, node, r.machine.reports.lastUnreported()); err != nil {
+		return err // older members may still dismiss that command
+	}
 	r.caughtUp.Store(true)
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 // The formats of a snapshot, in the notation of a command's format:
 //
 //	format 1: snapshotMagic, format, head, the state from its coder
-//	format 2: snapshotMagic, format, length up to the state, head, and one of
+//	format 2: snapshotMagic, format, length up to the state, head, unreported (see reports.save), and one of
 //	          stateExact, the state from package exact
 //	          stateCoded, inventory (values, count, paths), the state from its coder
 //
@@ -25,7 +25,7 @@ import (
 //	      sessions: forgotten, count, and for each: ID, lastSeq, count, and for each slot: number, outcome
 //	      keys: forgotten, elapsed, lastTime, count, and for each: key (16 bytes), digest (8 bytes), seq, added, outcome
 //
-// Each outcome and path begins with its length. So does the state in format 1.
+// Each outcome, each path and unreported begin with their length. So does the state in format 1.
 const (
 	snapshotMagic = "musttyped"
 	stateExact    = 1
@@ -47,15 +47,15 @@ func (p *program[S, C, R]) save(w io.Writer, c *contents[S, R]) error {
 	if writeErr := out.Flush(); writeErr != nil || err == nil {
 		return writeErr
 	}
-	return unsavable(fmt.Errorf("a snapshot would not give the %v back: %w", reflect.TypeFor[S](), err))
+	return unsavable(fmt.Errorf("the snapshot of %v would not load as the same state: %w", reflect.TypeFor[S](), err))
 }
 
 func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], shared exact.Shared) error {
 	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
 	if p.states.exact {
-		rules.Level = exact.Same // format 2 can do better
+		rules.Level = exact.Same // format 2 would keep nil slices and time zones
 	}
-	state, err := p.encodeState(c.state, rules)
+	state, _, err := p.encodeState(c.state, rules)
 	if err != nil && !p.states.exact {
 		return err
 	}
@@ -74,17 +74,18 @@ func (p *program[S, C, R]) saveFormat1(out io.Writer, c *contents[S, R], shared 
 func (p *program[S, C, R]) saveFormat2(out io.Writer, c *contents[S, R], shared exact.Shared) error {
 	rules := exact.Rules{Level: exact.Equivalent, Shared: shared}
 	head := p.appendHead(nil, c, func(stored []byte) []byte { return stored })
+	head = appendBytes(head, c.unreported)
 	begin := func(head []byte) error {
 		return writeAll(out, appendUvarints([]byte(snapshotMagic), format2, uint64(len(head))), head)
 	}
 	if p.states.exact {
 		return cmp.Or(begin(append(head, stateExact)), p.streamState(out, c.state, rules))
 	}
-	state, err := p.encodeState(c.state, rules)
+	state, decoded, err := p.encodeState(c.state, rules)
 	if err != nil {
 		return err
 	}
-	inventory, err := exact.TakeInventory(c.state)
+	inventory, err := exact.TakeInventory(decoded)
 	head = appendUvarints(head, stateCoded, uint64(inventory.Values), uint64(len(inventory.Fields)))
 	for _, path := range inventory.Fields {
 		head = appendBytes(head, path)
@@ -123,9 +124,9 @@ func (p *program[S, C, R]) appendHead(b []byte, c *contents[S, R], convert func(
 }
 
 // encodeState encodes the state with its coder, and verifies the result.
-func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) ([]byte, error) {
-	decoded := newState[S]()
-	data, err := p.states.encode(state)
+func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte, decoded *S, err error) {
+	decoded = newState[S]()
+	data, err = p.states.encode(state)
 	if err == nil {
 		err = p.states.decode(data, decoded, exact.Strict)
 	}
@@ -135,9 +136,9 @@ func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) ([]byte, err
 			_, withPath := exact.AppendCommand(nil, state)
 			err = cmp.Or(withPath, err)
 		}
-		return nil, err
+		return nil, nil, err
 	}
-	return data, p.compareStates(state, decoded, rules)
+	return data, decoded, p.compareStates(state, decoded, rules)
 }
 
 // streamState writes the state with package exact, and verifies the result. It decodes while it writes, so
@@ -161,8 +162,8 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 	return p.compareStates(state, decoded, rules)
 }
 
-// compareStates returns an error if decoded differs from state. The hash decides about the unexported fields that
-// can't be compared, and about all of them if the program has said with a Hash method what its state is.
+// compareStates returns an error if decoded differs from state. If unexported fields can't be compared, the hashes
+// must be equal instead. If the state has a Hash method, equal hashes also excuse unexported fields that differ.
 func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
 	partial, err := rules.Compare(state, decoded)
 	if err != nil && p.hashes {

@@ -11,9 +11,11 @@ import (
 	"math"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/statemachine"
@@ -81,7 +83,7 @@ func TestValuesThatJSONChangesAreKept(t *testing.T) {
 	needsFormat2(t, "Ratio: ", struct{ Ratio float64 }{math.Inf(1)})
 	needsFormat2(t, "Names: ", struct{ Names map[string]int }{map[string]int{"\xff": 1, "\xfe": 2}})
 	needsFormat2(t, "P: ", struct{ P *[]int }{new([]int)})
-	needsFormat2(t, "B: it shares", struct{ A, B *string }{&lease.Owner, &lease.Owner})
+	needsFormat2(t, "B: the copy no longer shares", struct{ A, B *string }{&lease.Owner, &lease.Owner})
 	needsFormat2(t, "Root.Left", struct{ Root *tree }{cycle})
 }
 
@@ -173,9 +175,44 @@ func TestFaultyCloneOrHashLosesNothingAndStopsNobody(t *testing.T) {
 	wantError(t, err, statemachine.ErrUnsavable, "panic")
 	wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "panic")
 	state.Divisor = 1
-	wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "New: ")
-	state.New = nil
-	saved(t, m.Capture())
+	for _, took := range []time.Duration{0, time.Minute} {
+		if m.clones.took = took; took > 0 {
+			wantError(t, m.Capture().Save(io.Discard), statemachine.ErrUnsavable, "the next attempt")
+		}
+		if got, err := loadAs[careless](t, saved(t, m.Capture()), Options{}); err != nil || !reflect.DeepEqual(got, state) {
+			t.Errorf("got %v, %v", got.New, err)
+		}
+	}
+}
+
+// A member compares its hash with the one from before its restart.
+func TestHashIgnoresUnusedAndRenamedFields(t *testing.T) {
+	type v2 struct {
+		Renamed []int `json:"L"`
+		Addr    netip.Addr
+		More    map[int]int
+	}
+	l := slices.Repeat([]int{1}, 2*pauseBudget)
+	if stateHash(t, struct{ L []int }{l}) != stateHash(t, v2{Renamed: l, More: map[int]int{}}) {
+		t.Error("the hashes differ")
+	}
+}
+
+func TestHashVisitsSharedValuesOnce(t *testing.T) {
+	top := new(tree)
+	for range 200 {
+		top = &tree{top, top}
+	}
+	if _, err := holding(t, top, format2, Options{}).hashState(top, unlimited); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestCodecThatIgnoresMuchDataIsNoticedInFormat1(t *testing.T) {
+	opt := Options{Codec: gobCodec{}}
+	v1 := saved(t, holding(t, &leasesV1{map[string]string{"a": strings.Repeat("b", 200)}, 7}, format1, opt))
+	_, err := loadAs[poolsV2](t, v1, opt)
+	wantError(t, err, nil, "the codec has ignored")
 }
 
 type (
@@ -240,7 +277,7 @@ func TestDroppedFieldIsDiscarded(t *testing.T) {
 
 func TestUnusableMigrationsAreRefused(t *testing.T) {
 	_, err := New(unchanged[poolsV2], &Options{AppVersion: 1, Migration: Migrate(1, toPools)})
-	wantError(t, err, muster.ErrConfig, "must rise")
+	wantError(t, err, muster.ErrConfig, "less than 1")
 	_, err = New(unchanged[int], &Options{AppVersion: 2, Migration: Migrate(1, toPools)})
 	wantError(t, err, muster.ErrConfig, "converts to typed.poolsV2")
 	wantError(t, newError[struct{ Old Dropped }](), muster.ErrConfig, "omitzero")

@@ -61,8 +61,8 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 		return zero, err
 	}
 	result, err := m.result(o)
-	if e.reported || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
-		// Without the report, older members can only reject the command. So a rejection holds in any case.
+	if e.awaitsReport || e.program > e.version && (errors.Is(err, ErrUnknownCommand) || errors.Is(err, ErrPanicked)) {
+		// If the report gets lost, older members reject the command. So only an accepted command has an unknown outcome.
 		if reportErr := m.reports.await(ctx, r.node.Load(), o.seq); reportErr != nil && !errors.Is(err, ErrRejected) {
 			return zero, unknownOutcome(ctx, reportErr)
 		}
@@ -95,7 +95,7 @@ func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, co
 	}
 	s.number++
 	e.program, e.session, e.slot, e.number = m.opt.AppVersion, m.session, s.index, s.number
-	e.reported = e.program > e.version && r.versions.mayHaveOlder(r.node.Load(), e.program)
+	e.awaitsReport = e.program > e.version && r.versions.mayHaveOlder(r.node.Load(), e.program)
 	if m.format.required.Load() {
 		return nil
 	}

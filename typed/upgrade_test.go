@@ -24,7 +24,7 @@ import (
 type ledger struct {
 	Counts map[string]int
 	Raw    []json.RawMessage
-	Part   *json.RawMessage
+	Part   *time.Time
 	Time   time.Time
 }
 
@@ -42,8 +42,13 @@ func (l *ledger) apply(version int, o operation, info Info) (int, error) {
 	case o.Op == "raw":
 		l.Raw = append(l.Raw, nil, nil)
 	case o.Op == "overlap":
-		l.Part = &l.Raw[1]
-	case o.Op == "panic":
+		l.Part = &l.Time
+	case o.Op == "login" && version == 2:
+		l.Counts["failures"]++
+		return 0, errors.New("wrong password")
+	case o.Op == "fixed" && version == 2:
+		return 0, errors.New("invalid")
+	case o.Op == "panic", o.Op == "fixed":
 		panic("a bug")
 	default:
 		return 0, ErrUnknownCommand
@@ -164,6 +169,37 @@ func TestOldMemberStopsAtACommandThatALaterVersionHasApplied(t *testing.T) {
 	})
 }
 
+func TestOtherRejectionStopsAnOldMemberOnlyIfTheStatesDiffer(t *testing.T) {
+	withLedgers(t, func(c *ledgerCluster) {
+		c.run(2, "n1", "n2")
+		c.submit("n1", "fixed", ErrRejected)
+		c.submit("n3", "add", nil)
+		c.submit("n1", "login", ErrRejected)
+		c.wantStop("n3", "upgrade this member")
+		c.Crash("n3")
+	})
+}
+
+// The caller of a command may give up before the report. What others have seen since must not be dismissed.
+func TestLaterResultsAndReadsWaitForTheReportOfEarlierCommands(t *testing.T) {
+	for _, observe := range []func(*ledgerCluster){
+		func(c *ledgerCluster) { c.submit("n1", "add", nil) },
+		func(c *ledgerCluster) { c.on("n1").Read(c.ctx, func(*ledger) {}) },
+	} {
+		withLedgers(t, func(c *ledgerCluster) {
+			c.run(2, "n1")
+			c.submit("n1", "add", nil)
+			c.Member("n1").Transfer(c.ctx, c.Member("n1").Glance().Self) // so n1 learns of the commit before the others stop
+			c.propose("n1", "new", envelope{awaitsReport: true})
+			observe(c)
+			c.Crash("n1")
+			time.Sleep(time.Minute)
+			wantError(t, errors.Join(c.on("n2").Node().Err(), c.on("n3").Node().Err()), nil, "upgrade this member")
+			c.Crash("n2", "n3")
+		})
+	}
+}
+
 // The command was acknowledged without a report, so silence proves nothing.
 func TestGoingBackDoesNotLoseAnAppliedCommand(t *testing.T) {
 	withLedgers(t, func(c *ledgerCluster) {
@@ -192,7 +228,7 @@ func TestUnreportedCommandsOfALostMemberAreDismissed(t *testing.T) {
 	withLedgers(t, func(c *ledgerCluster) {
 		c.run(2, "n1")
 		for range 20 {
-			c.propose("n1", "new", envelope{reported: true})
+			c.propose("n1", "new", envelope{awaitsReport: true})
 		}
 		c.Crash("n1")
 		began := time.Now()
@@ -293,7 +329,7 @@ func TestOldClusterKeepsJSONUntilThatWouldChangeAValue(t *testing.T) {
 
 func TestWhyNamesThePathOfAnUnsavableValue(t *testing.T) {
 	withLedgers(t, func(c *ledgerCluster) {
-		for _, op := range []string{"add", "raw", "overlap"} {
+		for _, op := range []string{"add", "overlap"} {
 			c.submit("n1", op, nil)
 		}
 		wantError(t, c.Member("n1").TakeSnapshot(c.ctx), statemachine.ErrUnsavable, "Part: ")

@@ -85,7 +85,7 @@ func (m *machine[S, C, R]) wakeWaiters(result R, rejected *rejection) {
 		}
 	}()
 	m.waiters.wake(subject{all: true})
-	if rejected != nil && rejected.panicked {
+	if rejected != nil && rejected.cause == causePanic {
 		m.waiters.wakeAll()
 	}
 	if state, ok := any(m.contents.state).(topical[C, R]); ok && rejected == nil && m.waiters.count.Load() > 0 {

@@ -39,7 +39,7 @@ func TestTypedRollingUpgrade(t *testing.T) {
 			if members[i] != nil {
 				members[i].Kill()
 			}
-			members[i] = new(testproc.Process)
+			members[i] = &testproc.Process{Log: filepath.Join(dir, fmt.Sprint(i, ".log"))}
 			if err := members[i].Start(binary, filepath.Join(dir, fmt.Sprint("n", i)), clients[i], peers[i], strings.Join(peers, ",")); err != nil {
 				t.Fatal(err)
 			}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/big"
 	"reflect"
@@ -14,13 +15,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Level says which differences between a value and its copy count. Fields that are tagged `json:"-"`, functions,
+// Level says which differences between a value and its copy count; each level counts more than the one before.
+// Fields that are tagged `json:"-"`, functions,
 // channels and the types of package sync never do.
 type Level int
 
 const (
 	// NoLoss counts only exported fields that have become empty, entries of maps that are gone, and invalid
-	// UTF-8 that was replaced.
+	// UTF-8 that was replaced. A type that has only a decoding method empties its fields on purpose.
 	NoLoss Level = iota
 
 	// Equivalent counts all differences but these, which few encodings avoid: a slice that is nil instead of empty
@@ -43,7 +45,7 @@ type Rules struct {
 	ExportedOnly bool   // leave out the unexported fields, and call no Equal method
 
 	// Sample, if not 0, limits the comparison to about that many elements of each map or slice, including nested
-	// ones. It replaces Shared: all references that are met are checked.
+	// ones. Shared is then not needed. Unexported pointers, slices and maps are left out, and Equal is not called.
 	Sample int
 }
 
@@ -57,21 +59,25 @@ func (r Rules) Compare(original, copied any) (partial bool, err error) {
 func (r Rules) compare(t *typeInfo, a, b reflect.Value) (partial bool, err error) {
 	defer Recover(&err)
 	c := comparer{Rules: r, budget: r.Sample}
-	err = c.value(t, a, b)
+	if err = c.value(t, a, b); err == nil && r.Sample > 0 {
+		err = c.sampleKeepsParts()
+	}
 	return c.partial, err
 }
 
 var (
-	errChanged  = errors.New("the value has changed")
+	errChanged  = errors.New("the copy has another value")
 	errLost     = errors.New("the value is lost")
-	errNil      = errors.New("nil and empty are confused")
-	errUnshared = errors.New("it shares memory with another field, but no longer does in the copy")
+	errNil      = errors.New("the copy is nil instead of empty, or the reverse")
+	errUnshared = errors.New("the copy no longer shares this memory with another field; store a clone or a key")
 	errSampled  = errors.New("enough elements were compared")
 )
 
 type comparer struct {
 	Rules
-	copies  map[span]uintptr // the address of the copy, for references of the original that may occur again
+	copies  map[span]uintptr // the address of the copy of each shared region
+	entered map[span]bool    // the references that may occur again, and have been compared
+	decodes bool             // the nearest enclosing type with methods has only one that decodes
 	hidden  bool             // within an unexported field
 	budget  int              // the part of Sample for the current value
 	depth   int
@@ -103,15 +109,18 @@ func (c *comparer) value(t *typeInfo, a, b reflect.Value) error {
 	case t.typ == timeType:
 		x, y := *a.Addr().Interface().(*time.Time), *b.Addr().Interface().(*time.Time)
 		return c.changedIf(!x.Equal(y) || c.Level >= Same && !sameZone(x, y))
-	case t.comparison != nil:
-		return c.changedIf(c.Level > NoLoss && c.Sample == 0 && !t.comparison(a, b))
-	case t.equal != nil && !c.ExportedOnly && (c.Level == Equivalent || c.Level == Same && !t.complete):
+	case t.comparison != nil && (c.Sample == 0 || len(t.encoded) == 0): // a protobuf message may be large
+		return c.changedIf(c.Level > NoLoss && !t.comparison(a, b))
+	case t.equal != nil && !c.ExportedOnly && c.Sample == 0 && (c.Level == Equivalent || c.Level == Same && !t.complete):
 		return c.changedIf(!t.equal(a, b))
 	case c.depth == maxDepth:
 		return errTooDeep
 	}
 	c.depth++
-	defer func() { c.depth-- }()
+	defer func(decodes bool) { c.depth, c.decodes = c.depth-1, decodes }(c.decodes)
+	if t.methods != nil {
+		c.decodes = !t.marshals
+	}
 	switch t.kind {
 	case reflect.Struct:
 		return c.fields(t, a, b)
@@ -145,17 +154,8 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) error {
 		return errNil
 	}
 	if s, ok := spanOf(t, a); ok {
-		mustShare := !c.hidden && (c.Sample > 0 || c.Shared[s])
-		switch first, seen := c.copies[s]; {
-		case seen && mustShare && first != b.Pointer():
-			return errUnshared
-		case seen, c.Sample > 0 && len(c.copies)/16 > c.Sample && t.recursive:
-			return nil
-		case mustShare || t.recursive:
-			if c.copies == nil {
-				c.copies = map[span]uintptr{}
-			}
-			c.copies[s] = b.Pointer()
+		if first, err := c.enter(t, s, b.Pointer()); !first {
+			return err
 		}
 	}
 	switch {
@@ -167,6 +167,47 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) error {
 		return c.entries(t, a, b)
 	}
 	return c.elements(t, a, b)
+}
+
+// enter checks that the copy of the reference s shares memory as s does. It reports whether the content of s has
+// yet to be compared.
+func (c *comparer) enter(t *typeInfo, s span, copied uintptr) (bool, error) {
+	whole, mustShare := s, !c.hidden && c.Sample > 0
+	if r := c.Shared[s]; r != nil && !c.hidden {
+		whole, mustShare = r.span, true
+	}
+	if !mustShare && !t.recursive {
+		return true, nil
+	}
+	if c.entered == nil {
+		c.entered, c.copies = map[span]bool{}, map[span]uintptr{}
+	}
+	if mustShare {
+		start := copied - (s.start - whole.start)
+		if first, seen := c.copies[whole]; seen && first != start {
+			return false, errUnshared
+		}
+		c.copies[whole] = start
+	}
+	if c.entered[s] || c.Sample > 0 && t.recursive && len(c.entered) > 4*c.Sample {
+		return false, nil
+	}
+	c.entered[s] = true
+	return true, nil
+}
+
+// sampleKeepsParts returns an error if two sampled references overlap, and their copies don't overlap in the same way.
+func (c *comparer) sampleKeepsParts() error {
+	var last span // of the spans so far, the one that ends last
+	for _, s := range slices.SortedFunc(maps.Keys(c.copies), byStart) {
+		if s.start < last.end && c.copies[s]-s.start != c.copies[last]-last.start {
+			return errUnshared
+		}
+		if s.end > last.end {
+			last = s
+		}
+	}
+	return nil
 }
 
 // sample returns how many of n elements are compared, and divides the budget among them.
@@ -187,6 +228,9 @@ func (c *comparer) elements(t *typeInfo, a, b reflect.Value) error {
 		return c.changedIf(!bytes.Equal(a.Bytes()[:n], b.Bytes()[:n]))
 	}
 	for i := range n {
+		if n < a.Len() {
+			i = a.Len() - 1 - i*(a.Len()/n) // evenly spread, from the newest element
+		}
 		if err := c.value(t.elem, a.Index(i), b.Index(i)); err != nil {
 			return inElement(i, err)
 		}
@@ -226,7 +270,7 @@ func (c *comparer) fields(t *typeInfo, a, b reflect.Value) error {
 		switch x, y := f.of(a), f.of(b); {
 		case f.hidden && !c.hidden:
 			err = c.hiddenField(t, f, x, y)
-		case c.Level == NoLoss && !c.hidden && f.holdsData() && isEmpty(y) && !isEmpty(x):
+		case c.Level == NoLoss && !c.hidden && !c.decodes && f.holdsData() && isEmpty(y) && !isEmpty(x):
 			err = errLost
 		default:
 			err = c.value(f.typeInfo, x, y)
@@ -238,16 +282,18 @@ func (c *comparer) fields(t *typeInfo, a, b reflect.Value) error {
 	return nil
 }
 
-// holdsData reports whether it is a loss if a value of t becomes empty. A struct with exported fields is judged by these.
+// holdsData reports whether it is a loss if a value of t becomes empty. It is false for a struct with exported
+// fields, because each field is checked.
 func (t *typeInfo) holdsData() bool {
 	return t.kind != reflect.Func && t.kind != reflect.Chan && t.kind != reflect.Interface && len(t.encoded) == 0
 }
 
 // hiddenField compares the unexported field f of a struct of type t.
 func (c *comparer) hiddenField(t *typeInfo, f *field, a, b reflect.Value) error {
-	// A linked struct that doesn't encode itself is a container from a library. It has more fields that depend on
-	// its history, such as the seed of a skip list.
-	if c.ExportedOnly || c.Level != identical && (f.linked || t.linked && !t.encodesItself()) {
+	// A container from a library has more fields that depend on its history, such as the seed of a skip list.
+	isContainer := t.linked && !t.encodesItself() && len(t.encoded) == 0
+	notSampled := c.Sample > 0 && (f.isReference() || t.equal != nil || t.comparison != nil)
+	if c.ExportedOnly || notSampled || c.Level != identical && (f.linked || isContainer) {
 		c.partial = true
 		return nil
 	}

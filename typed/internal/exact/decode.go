@@ -21,13 +21,13 @@ const (
 	// IgnoreEmpty ignores only empty fields. JSON doesn't show whether an object with empty values is an empty
 	// struct or a map with entries, such as a set. It counts as a struct if its keys could be names of fields.
 	IgnoreEmpty
-	// Strict is like IgnoreEmpty, but such an object counts as a map.
+	// Strict is like IgnoreEmpty, but every JSON object or array that has an element counts as data.
 	Strict
 )
 
 // Decode reads r to its end, and decodes the data into target.
 func Decode(r io.Reader, target any, s Strictness) error {
-	d := decoder{input: input{r: r}, strictness: s, shared: []reflect.Value{reflect.ValueOf(target)}}
+	d := decoder{input: input{r: r}, strictness: s}
 	return d.whole(target)
 }
 
@@ -41,11 +41,14 @@ type decoder struct {
 	input
 	strictness Strictness
 	depth      int
-	shared     []reflect.Value // by number; invalid if the value was skipped
-	unbound    bool            // the last element of shared waits for the memory of the value that is being decoded
+	patching   bool            // see patch.go
+	root       any             // the shared value with the number 0
+	shared     []reflect.Value // by number minus 1; invalid if the value was skipped
+	unbound    bool            // the value that is being decoded is shared, and bind has not recorded it yet
 }
 
 func (d *decoder) whole(target any) error {
+	d.root = target
 	err := d.next(root(target))
 	if err == nil && d.has(1) {
 		return errMalformed
@@ -76,10 +79,14 @@ func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
 		return d.sharedValue(t, v)
 	case tag == tagReference:
 		return d.reference(t, v)
+	case tag == tagPart:
+		return d.part(t, v)
 	case tag == tagNil:
 		v.SetZero()
 	case t.kind == reflect.Pointer:
-		v.Set(reflect.New(t.elem.typ))
+		if !d.keeps(v, 0) {
+			v.Set(reflect.New(t.elem.typ))
+		}
 		d.bind(v)
 		if tag == tagPointer {
 			tag = d.tag()
@@ -92,7 +99,9 @@ func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
 		return d.next(t, v)
 	case tag == tagZero:
 		v.SetZero()
-	case tag == tagPlain:
+	case tag == tagPatched:
+		return d.patched(t, v)
+	case tag == tagPlain && (t.complete || t.methods == nil):
 		return d.plain(d.tag(), t, v)
 	case tag == tagTime && t.typ == timeType:
 		var err error
@@ -126,13 +135,40 @@ var errSharedTypeChanged = errors.New("the value is shared with another field, w
 
 func (d *decoder) reference(t *typeInfo, v reflect.Value) error {
 	n := d.uvarint()
-	if n >= uint64(len(d.shared)) {
+	shared := reflect.ValueOf(d.root)
+	if n > uint64(len(d.shared)) {
 		return errMalformed
+	} else if n > 0 {
+		shared = d.shared[n-1]
 	}
-	if d.shared[n].Kind() != t.kind || !d.shared[n].CanConvert(t.typ) {
+	if shared.Kind() != t.kind || !shared.CanConvert(t.typ) {
 		return errSharedTypeChanged
 	}
-	v.Set(d.shared[n].Convert(t.typ))
+	v.Set(shared.Convert(t.typ))
+	return nil
+}
+
+// part decodes a slice or a pointer that refers to some elements of a shared slice.
+func (d *decoder) part(t *typeInfo, v reflect.Value) error {
+	if t.kind != reflect.Slice && t.kind != reflect.Pointer {
+		return errSharedTypeChanged
+	}
+	slice := infoOf(reflect.SliceOf(t.elem.typ))
+	whole := slice.zero()
+	if err := d.next(slice, whole); err != nil {
+		return err
+	}
+	offset, length, capacity, total := d.uvarint(), d.uvarint(), d.uvarint(), uint64(whole.Len())
+	switch {
+	case offset >= total || capacity > total-offset || length > capacity:
+		return errMalformed
+	case t.kind == reflect.Slice:
+		v.Set(whole.Slice3(int(offset), int(offset+length), int(offset+capacity)))
+	case length == 1:
+		v.Set(whole.Index(int(offset)).Addr())
+	default:
+		return doesNotFit(t.typ)
+	}
 	return nil
 }
 
@@ -165,7 +201,9 @@ func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
 	return nil
 }
 
-func doesNotFit(t reflect.Type) error { return fmt.Errorf("the data doesn't fit the type %v", t) }
+func doesNotFit(t reflect.Type) error {
+	return fmt.Errorf("the stored value has another type, or is too large for %v", t)
+}
 
 // setInteger sets v to n, or to the complement of n if negative is true.
 func setInteger(v reflect.Value, n uint64, negative bool) error {
@@ -202,7 +240,9 @@ func setFloat(v reflect.Value, f float64) error {
 func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value) error {
 	n := d.length()
 	if t.kind == reflect.Slice {
-		v.Set(reflect.MakeSlice(t.typ, n, n))
+		if !d.keeps(v, n) {
+			v.Set(reflect.MakeSlice(t.typ, n, n))
+		}
 		d.bind(v)
 	} else if n > v.Len() {
 		return doesNotFit(t.typ)
@@ -229,7 +269,9 @@ var errKeysMerged = errors.New("different keys of the map decode to the same key
 
 func (d *decoder) entries(t *typeInfo, v reflect.Value) error {
 	n := d.length()
-	v.Set(reflect.MakeMapWithSize(t.typ, n))
+	if !d.keeps(v, n) {
+		v.Set(reflect.MakeMapWithSize(t.typ, n))
+	}
 	d.bind(v)
 	key, value := t.key.zero(), t.elem.zero()
 	for range n {
@@ -237,6 +279,9 @@ func (d *decoder) entries(t *typeInfo, v reflect.Value) error {
 		value.SetZero()
 		if err := d.key(t.key, key); err != nil {
 			return inMap(err)
+		}
+		if d.patching && v.MapIndex(key).IsValid() {
+			value.Set(v.MapIndex(key))
 		}
 		if err := d.next(t.elem, value); err != nil {
 			return inMap(err)
@@ -256,7 +301,7 @@ func (d *decoder) key(t *typeInfo, v reflect.Value) error {
 		return d.nested(tag, t, v)
 	}
 	c := jsonConverter{decoder: d}
-	err := c.value(tag)
+	err := c.value(tag, nil)
 	v.SetString(string(c.out))
 	return err
 }
@@ -304,6 +349,6 @@ func (d *decoder) otherField(t *typeInfo, name string, parent reflect.Value) err
 // skip reads a value, and reports whether it holds any data.
 func (d *decoder) skip(tag byte) (hasData bool, err error) {
 	c := jsonConverter{decoder: d, discard: true}
-	err = c.value(tag)
+	err = c.value(tag, nil)
 	return c.hasData, err
 }

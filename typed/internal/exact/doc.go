@@ -36,6 +36,8 @@ const (
 
 	tagShared    // a pointer, slice or map that occurs again. These are numbered from 1; 0 is the root.
 	tagReference // the number of such a value
+	tagPart      // a slice or a pointer within a shared slice: that slice, an offset, a length and a capacity
+	tagPatched   // a value from a method, and the same value without methods; see patch.go
 )
 
 // maxDepth limits the nesting of values, so that a long linked list gives an error instead of a stack overflow.

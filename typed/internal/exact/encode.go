@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"time"
 	"unicode/utf8"
+	"unsafe"
 )
 
 // ErrInvalidUTF8 is the error for a command with a string that JSON would change.
@@ -26,11 +27,25 @@ func Encode(w io.Writer, value any, shared Shared) error {
 	return e.err
 }
 
-// Append is like [Encode], but appends to b, and encodes shared memory once for each reference.
-func Append(b []byte, value any) ([]byte, error) {
+// Append is like [Encode], but appends to b. It keeps shared memory only in types that can have cycles.
+func Append(b []byte, value any) (_ []byte, err error) {
 	e := encoder{buf: b}
-	err := e.value(root(value))
+	t, v := root(value)
+	if t.linked {
+		e.numbers = map[span]uint64{rootSpan(value): 0}
+		if e.shared, err = FindShared(value); err != nil {
+			e.outer = map[span]bool{} // a copy of the shared parts is better than no value
+		}
+	}
+	err = e.value(t, v)
 	return e.buf, err
+}
+
+// AppendSmall is like [Append], but keeps no shared memory, and gives up when b has grown beyond limit.
+func AppendSmall(b []byte, value any, limit int) (_ []byte, ok bool) {
+	e := encoder{buf: b, limit: limit}
+	err := e.value(root(value))
+	return e.buf, err == nil && len(e.buf) <= limit
 }
 
 // AppendCommand is like [Append], but keeps the rules that JSON has set for commands. It refuses invalid UTF-8,
@@ -38,7 +53,11 @@ func Append(b []byte, value any) ([]byte, error) {
 // as they lose nothing; see [NoLoss]. Times keep only their offset, which means the same on all machines.
 func AppendCommand(b []byte, value any) ([]byte, error) {
 	e := encoder{buf: b, command: true}
-	err := e.value(root(value))
+	t, v := root(value)
+	if t.linked {
+		e.outer = map[span]bool{}
+	}
+	err := e.value(t, v)
 	return e.buf, err
 }
 
@@ -51,6 +70,8 @@ type encoder struct {
 	err     error     // of w
 	command bool
 	depth   int
+	limit   int           // of len(buf); 0: none
+	outer   map[span]bool // the references that are being encoded; nil: cycles are not looked for
 	shared  Shared
 	numbers map[span]uint64 // of the shared values that have been written
 }
@@ -83,16 +104,21 @@ func (e *encoder) value(t *typeInfo, v reflect.Value) (err error) {
 	if e.w != nil && len(e.buf) >= bufferBytes {
 		e.flush()
 	}
-	if e.err != nil || e.depth == maxDepth {
+	if e.err != nil || e.depth >= maxDepth || e.limit > 0 && len(e.buf) > e.limit {
 		return cmp.Or(e.err, errTooDeep)
 	}
-	if s, ok := e.shared.find(t, v); ok {
-		if n, written := e.numbers[s]; written {
-			e.number(tagReference, n)
-			return nil
+	if r, ok := e.shared.find(t, v); ok && r.hasParts {
+		return e.part(r, t, v)
+	} else if ok && e.refer(r.span) {
+		return nil
+	}
+	if e.outer != nil && t.recursive {
+		if s, ok := spanOf(t, v); ok && e.outer[s] {
+			return errTooDeep
+		} else if ok {
+			e.outer[s] = true
+			defer delete(e.outer, s)
 		}
-		e.numbers[s] = uint64(len(e.numbers))
-		e.buf = append(e.buf, tagShared)
 	}
 	e.depth++
 	switch {
@@ -113,6 +139,41 @@ func (e *encoder) value(t *typeInfo, v reflect.Value) (err error) {
 	}
 	e.depth--
 	return err
+}
+
+// refer writes a reference and returns true if the shared memory has been written. Otherwise the caller must write it.
+func (e *encoder) refer(s span) bool {
+	n, written := e.numbers[s]
+	if written {
+		e.number(tagReference, n)
+	} else {
+		e.numbers[s] = uint64(len(e.numbers))
+		e.buf = append(e.buf, tagShared)
+	}
+	return written
+}
+
+// part encodes a slice or a pointer that refers to some elements of r.
+func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
+	size := t.elem.typ.Size()
+	offset, total := int((v.Pointer()-r.start)/size), int((r.end-r.start)/size)
+	e.buf = append(e.buf, tagPart)
+	if !e.refer(r.span) {
+		whole := reflect.SliceAt(t.elem.typ, unsafe.Add(v.UnsafePointer(), -offset*int(size)), total)
+		e.depth++
+		if err := e.plain(infoOf(whole.Type()), whole); err != nil {
+			return err
+		}
+		e.depth--
+	}
+	length, capacity := 1, 1
+	if t.kind == reflect.Slice {
+		length, capacity = v.Len(), min(v.Cap(), total-offset)
+	}
+	for _, n := range [...]int{offset, length, capacity} {
+		e.buf = binary.AppendUvarint(e.buf, uint64(n))
+	}
+	return nil
 }
 
 // plain encodes v without the methods of its type.

@@ -67,16 +67,16 @@ func TestSharedMemoryStaysShared(t *testing.T) {
 func TestOverlapAndDepthAreErrors(t *testing.T) {
 	s := struct {
 		All  []node
-		Last *node
+		Last *string
 	}{All: make([]node, 2)}
-	s.Last = &s.All[1]
+	s.Last = &s.All[1].Name
 	_, err := FindShared(&s)
-	wantError(t, err, "Last: it refers to a part")
+	wantError(t, err, "Last: a pointer or slice refers to a field")
 
 	list := new(node)
 	list.Next = list
 	_, err = AppendCommand(nil, list)
-	wantError(t, err, "Next….Next")
+	wantError(t, err, "Next.Next: the value is nested")
 }
 
 // box is a type with one field, whose type a later version changes.
@@ -126,6 +126,8 @@ func TestChangedTypes(t *testing.T) {
 		{&old{3}, &embedding{old{3}}, ""},
 		{&old{3}, &renaming{3}, ""},
 		{&old{}, &lenient{}, ""},
+		{&special{&Meta{1}, [2]byte{2}, 3}, &decodingSpecial{&Meta{1}, [2]byte{2}, 3}, ""},
+		{&special{}, &decodingSpecial{}, ""},
 
 		{&box[[]old]{[]old{{}, {3}}}, &box[[]lenient]{}, "V[1].Old: the data has this field"},
 		{&box[map[int]old]{map[int]old{1: {3}}}, &box[map[int]struct{}]{}, "V[].Old: the data has this field"},
@@ -133,9 +135,9 @@ func TestChangedTypes(t *testing.T) {
 		{&box[[]int]{[]int{0}}, &old{}, "V: the data has this field"},
 		{&box[int]{300}, &box[int8]{}, "V"},
 		{&box[int]{-1}, &box[uint]{}, "V"},
-		{&box[int64]{1<<53 + 1}, &box[float64]{}, "V: the data doesn't fit"},
-		{&box[float64]{math.Pi}, &box[float32]{}, "V: the data doesn't fit"},
-		{&box[[]int]{[]int{1, 2}}, &box[[1]int]{}, "V: the data doesn't fit"},
+		{&box[int64]{1<<53 + 1}, &box[float64]{}, "V: the stored value"},
+		{&box[float64]{math.Pi}, &box[float32]{}, "V: the stored value"},
+		{&box[[]int]{[]int{1, 2}}, &box[[1]int]{}, "V: the stored value"},
 		{&map[string]int{"::1": 1, "0::1": 2}, &map[netip.Addr]int{}, "the same key"},
 	} {
 		t.Run(reflect.TypeOf(c.want).Elem().Name(), func(t *testing.T) {
@@ -160,6 +162,8 @@ func TestCommandsKeepTheRulesOfJSONButLoseNothing(t *testing.T) {
 		{&forgetful{1, 2}, &forgetful{1, 2}, ""},
 		{&box[json.RawMessage]{}, &box[json.RawMessage]{}, ""},
 		{&box[folded]{"A"}, &box[folded]{"a"}, ""},
+		{&map[host]int{"A": 1, "a": 2}, &map[host]int{"A": 1, "a": 2}, ""},
+		{new(time.Unix(1, 0).In(time.FixedZone("GMT", 0))), new(time.Unix(1, 0).UTC()), ""},
 		{&owned{addr, "\xff"}, nil, "Owner: a string is not valid"},
 		{&box[folded]{"\xff"}, nil, "V: a string is not valid"},
 		{&map[string]int{"\xff": 1}, nil, "a string is not valid"},
@@ -194,5 +198,71 @@ func TestFormatStays(t *testing.T) {
 		"\x01H\x0d\x011\x01I\x12\x00"
 	if got := encoded(t, &value); string(got) != want {
 		t.Errorf("got %+q, want %+q", got, want)
+	}
+}
+
+type (
+	Meta struct{ ID int }
+	// special has the fields that JSON writes in a form of its own.
+	special struct {
+		*Meta
+		Array  [2]byte
+		Quoted int `json:",string"`
+	}
+	decodingSpecial special
+
+	// host has a method that package json doesn't call for keys.
+	host string
+)
+
+func (s *decodingSpecial) UnmarshalJSON(data []byte) error {
+	return json.Unmarshal(data, (*special)(s))
+}
+func (h *host) UnmarshalJSON(data []byte) error {
+	return json.Unmarshal(bytes.ToLower(data), (*string)(h))
+}
+
+func TestPartsOfASliceStayParts(t *testing.T) {
+	steps, only := []int{1, 2, 3, 4}, []int{5}
+	got := roundTrip(t, &struct {
+		Current, First   *int
+		Rest, Done, Only []int
+	}{&steps[2], &only[0], steps[2:], steps[:3], only})
+	*got.Current, *got.First = 7, 8
+	if !reflect.DeepEqual([][]int{got.Rest, got.Done, got.Only}, [][]int{{7, 4}, {1, 2, 7}, {8}}) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+// indexed builds an index when it is decoded.
+type indexed struct {
+	Items map[int]*box[json.RawMessage]
+	first *box[json.RawMessage]
+}
+
+func (x *indexed) UnmarshalJSON(data []byte) error {
+	type plain indexed
+	err := json.Unmarshal(data, (*plain)(x))
+	x.first = x.Items[1]
+	return err
+}
+
+func TestPatchKeepsTheValuesAndTheIndex(t *testing.T) {
+	x := &indexed{Items: map[int]*box[json.RawMessage]{1: {}, 2: {[]byte("[ ]")}}}
+	x.first = x.Items[1]
+	if got := roundTrip(t, x); !reflect.DeepEqual(got, x) || got.first != got.Items[1] {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestCycleInAResultCostsLittle(t *testing.T) {
+	ring, got := &node{Name: "a"}, new(node)
+	ring.Next = ring
+	data, err := Append(nil, &ring)
+	if err != nil || Unmarshal(data, &got, Strict) != nil || got.Next != got {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	if data, ok := AppendSmall(nil, &ring, 100); ok || len(data) > 200 {
+		t.Errorf("got %d bytes, %t", len(data), ok)
 	}
 }

@@ -230,7 +230,7 @@ func FuzzDecode(f *testing.F) {
 		g := generator{rand.New(rand.NewPCG(uint64(seed), 1))}
 		data := encoded(f, g.value(typeOf(seed)).Addr().Interface())
 		f.Add(seed+1, bytes.Clone(data))
-		data[g.IntN(len(data))] = byte(g.IntN(tagReference + 2))
+		data[g.IntN(len(data))] = byte(g.IntN(tagPatched + 2))
 		f.Add(seed, data)
 	}
 	f.Fuzz(func(t *testing.T, seed uint8, data []byte) {

@@ -53,22 +53,24 @@ func (t *typeInfo) innermost() *typeInfo {
 	return t
 }
 
-// Check returns an [ErrUnknownField] if the decoded value lacks a field of the inventory, and also has fewer values.
-// With enough values the field was renamed, and the encoding has kept its data.
+// Check returns an [ErrUnknownField] if a field of the inventory is missing or empty in the decoded value, and that
+// value also has fewer values. With enough values the field was renamed, and the encoding has kept its data.
 func (inventory Inventory) Check(decoded any) error {
-	t, _ := root(decoded)
-	i := slices.IndexFunc(inventory.Fields, func(path string) bool { return !t.hasPath(path) })
-	if i < 0 {
-		return nil
-	}
-	if now, err := TakeInventory(decoded); err != nil || now.Values >= inventory.Values {
+	now, err := TakeInventory(decoded)
+	if err != nil || now.Values >= inventory.Values {
 		return err
 	}
-	return inField(inventory.Fields[i], ErrUnknownField)
+	t, _ := root(decoded)
+	for _, path := range inventory.Fields {
+		if !slices.Contains(now.Fields, path) && !t.drops(path) {
+			return inField(path, ErrUnknownField)
+		}
+	}
+	return nil
 }
 
-func (t *typeInfo) hasPath(path string) bool {
+// drops reports whether the path leads to a dropped field, or through one.
+func (t *typeInfo) drops(path string) bool {
 	name, rest, _ := strings.Cut(path, ".")
-	return path == "" || t.dropped ||
-		slices.ContainsFunc(t.innermost().declared, func(f *field) bool { return f.name == name && f.hasPath(rest) })
+	return t.dropped || slices.ContainsFunc(t.innermost().declared, func(f *field) bool { return f.name == name && f.drops(rest) })
 }

@@ -41,9 +41,7 @@ type jsonCheck struct {
 }
 
 func (c jsonCheck) value(t *typeInfo) error {
-	for t.kind == reflect.Pointer {
-		t = t.elem
-	}
+	t = t.target()
 	if t.methods != nil || t.elem == nil && t.kind != reflect.Struct {
 		var raw json.RawMessage
 		if err := c.Decode(&raw); err != nil {
@@ -216,10 +214,7 @@ func (f *missingField) without(document any, name string) []byte {
 // findMissing adds the fields of before that are not empty, and that after lacks. t is the type of the documents
 // if it is known, and otherwise nil.
 func (c jsonCheck) findMissing(missing missingFields, t *typeInfo, path string, before, after any) {
-	for t != nil && t.kind == reflect.Pointer {
-		t = t.elem
-	}
-	t = cmp.Or(t, &typeInfo{})
+	t = t.target()
 	switch before := before.(type) {
 	case map[string]any:
 		kept, _ := after.(map[string]any)

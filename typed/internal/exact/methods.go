@@ -90,13 +90,17 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 	}
 	var first *method // the first that has encoded v
 	var firstData []byte
+	var firstDecoded reflect.Value
 	var firstErr error
 	for i, m := range t.methods {
+		if i == 0 && t.complete && e.shared.within(t, v) {
+			break
+		}
 		decoded := t.zero()
 		data, err := m.encode(v)
 		if err == nil {
 			if first == nil {
-				first, firstData = m, data
+				first, firstData, firstDecoded = m, data, decoded
 			}
 			err = m.decode(decoded, data)
 		}
@@ -120,8 +124,13 @@ func (e *encoder) withMethods(t *typeInfo, v reflect.Value) error {
 		e.buf = append(e.buf, tagZero)
 	case first == nil || e.command:
 		return firstErr
-	default:
-		e.methodData(first, v, firstData) // the caller of Encode decides whether the difference matters
+	default: // the caller of Encode decides whether a remaining difference matters
+		patch := patchFor(t, v, firstDecoded)
+		if patch != nil {
+			e.buf = append(e.buf, tagPatched)
+		}
+		e.methodData(first, v, firstData)
+		e.buf = append(e.buf, patch...)
 	}
 	return nil
 }
@@ -148,6 +157,9 @@ func (e *encoder) rawMessage(v reflect.Value) error {
 
 // withMethods decodes a value that was written by a method, or whose target has methods.
 func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
+	if d.patching {
+		v.SetZero() // a method may add to the value that it finds
+	}
 	for _, m := range t.methods {
 		if m.tag == tag && tag != tagJSON {
 			data := d.bytes()
@@ -163,7 +175,7 @@ func (d *decoder) withMethods(tag byte, t *typeInfo, v reflect.Value) error {
 // throughJSON converts a value to JSON and decodes that, so that types can change as they could with package json.
 func (d *decoder) throughJSON(tag byte, t *typeInfo, v reflect.Value) error {
 	converter := jsonConverter{decoder: d, out: []byte{}}
-	if err := cmp.Or(converter.value(tag), d.err); err != nil {
+	if err := cmp.Or(converter.value(tag, t), d.err); err != nil {
 		return err
 	}
 	if t.typ == rawType {

@@ -10,6 +10,8 @@ import (
 // span is the memory that a pointer, a slice or a map refers to. Go doesn't move memory on the heap.
 type span struct{ start, end uintptr }
 
+func byStart(a, b span) int { return cmp.Compare(a.start, b.start) }
+
 // spanOf returns the span of v, or false if v is no reference or refers to nothing.
 func spanOf(t *typeInfo, v reflect.Value) (span, bool) {
 	if !t.isReference() || v.IsNil() {
@@ -30,49 +32,90 @@ func rootSpan(value any) span {
 	return s
 }
 
-// Shared is the memory to which a value has more than one reference.
-type Shared map[span]bool
-
-// find returns the span of v if it is shared.
-func (shared Shared) find(t *typeInfo, v reflect.Value) (span, bool) {
-	if len(shared) == 0 {
-		return span{}, false
-	}
-	s, ok := spanOf(t, v)
-	return s, ok && shared[s]
+// region is memory to which a value has more than one reference.
+type region struct {
+	span
+	first    *typeInfo // the type of one reference
+	hasParts bool      // the references differ, and each covers some elements of one array
 }
 
-var errOverlap = errors.New("it refers to a part of another slice or struct, which a snapshot can't keep; store a copy or an index")
+// Shared holds the region of each reference that shares memory with another.
+type Shared map[span]*region
 
-// FindShared finds the equal pointers, slices and maps in the exported fields of a value. It returns an error if two
-// references overlap without being equal.
-func FindShared(value any) (Shared, error) {
-	eachSpan := func(f func(span) error) error {
-		w := walker{referencesOnly: true, visit: func(_ *field, t *typeInfo, v reflect.Value) error {
-			if s, ok := spanOf(t, v); ok {
-				return f(s)
-			}
-			return nil
-		}}
-		return w.walk(value)
+func (shared Shared) find(t *typeInfo, v reflect.Value) (*region, bool) {
+	if len(shared) == 0 {
+		return nil, false
 	}
+	s, _ := spanOf(t, v)
+	r, ok := shared[s]
+	return r, ok
+}
+
+// within reports whether the fields or elements of v share memory with anything.
+func (shared Shared) within(t *typeInfo, v reflect.Value) bool {
+	if len(shared) == 0 || !t.references {
+		return false
+	}
+	own, _ := spanOf(t, v)
+	return eachReference(v.Addr().Interface(), func(_ *typeInfo, s span) error {
+		if s != own && shared[s] != nil {
+			return errUnshared
+		}
+		return nil
+	}) != nil
+}
+
+func eachReference(value any, f func(*typeInfo, span) error) error {
+	w := walker{referencesOnly: true, visit: func(_ *field, t *typeInfo, v reflect.Value) error {
+		if s, ok := spanOf(t, v); ok {
+			return f(t, s)
+		}
+		return nil
+	}}
+	return w.walk(value)
+}
+
+var errOverlap = errors.New("a pointer or slice refers to a field of another value, which a snapshot can't keep; store a copy or a key")
+
+// FindShared finds the pointers, slices and maps in the exported fields of a value that share memory. It returns
+// an error if their element types differ, as with pointers to a struct and to one of its fields.
+func FindShared(value any) (Shared, error) {
 	spans := []span{rootSpan(value)}
-	if err := eachSpan(func(s span) error { spans = append(spans, s); return nil }); err != nil {
+	if err := eachReference(value, func(_ *typeInfo, s span) error { spans = append(spans, s); return nil }); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(spans, func(a, b span) int { return cmp.Or(cmp.Compare(a.start, b.start), cmp.Compare(b.end, a.end)) })
+	slices.SortFunc(spans, byStart)
 	shared := Shared{}
-	for i, s := range spans[1:] {
-		if previous := spans[i]; s == previous {
-			shared[s] = true
-		} else if s.start < previous.end {
-			return nil, cmp.Or(eachSpan(func(other span) error { // finds the path
-				if other == s {
-					return errOverlap
-				}
-				return nil
-			}), errOverlap)
+	for len(spans) > 0 {
+		whole, n := spans[0], 1
+		for ; n < len(spans) && spans[n].start < whole.end; n++ {
+			whole.end = max(whole.end, spans[n].end)
 		}
+		if n > 1 {
+			r := &region{span: whole}
+			for _, s := range spans[:n] {
+				shared[s] = r
+			}
+		}
+		spans = spans[n:]
+	}
+	if len(shared) == 0 {
+		return nil, nil
+	}
+	if r := shared[rootSpan(value)]; r != nil {
+		r.first = infoOf(reflect.TypeOf(value))
+	}
+	err := eachReference(value, func(t *typeInfo, s span) error {
+		if r := shared[s]; r != nil {
+			if r.first = cmp.Or(r.first, t); r.first.elem.typ != t.elem.typ {
+				return errOverlap
+			}
+			r.hasParts = r.hasParts || s != r.span || t.kind != r.first.kind
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
 	return shared, nil
 }

@@ -16,16 +16,18 @@ const (
 )
 
 // appendTime appends the seconds since 1970, the nanoseconds, the offset and the kind of the location as varints,
-// and the name of the location. If portable is true, decoding needs no time zone database.
+// and the name of the location. If portable is true, only the offset is kept, which means the same on all machines.
 func appendTime(b []byte, t time.Time, portable bool) []byte {
 	name, offset := t.Zone()
 	kind := zoneFixed
 	switch location := t.Location(); {
-	case location == time.UTC:
+	case location == time.UTC || portable && offset == 0:
 		kind, name = zoneUTC, ""
+	case portable:
+		name = ""
 	case location == time.Local:
 		kind, name = zoneLocal, ""
-	case !portable && !isFixed(t):
+	case !isFixed(t):
 		kind, name = zoneNamed, location.String()
 	}
 	for _, n := range [...]int64{t.Unix(), int64(t.Nanosecond()), int64(offset), int64(kind)} {

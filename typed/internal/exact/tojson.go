@@ -1,15 +1,19 @@
 package exact
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
+	"strings"
+	"time"
 	"unicode/utf8"
 )
 
-// jsonConverter reads an encoded value without a type, and converts it to JSON or discards it.
+// jsonConverter reads an encoded value, and converts it to JSON or discards it.
 type jsonConverter struct {
 	*decoder
 	discard bool
@@ -45,7 +49,9 @@ func (c *jsonConverter) unconvertible(err error) error {
 	return err
 }
 
-func (c *jsonConverter) value(tag byte) error {
+// value converts the next value to the JSON that package json expects for t, which is nil if it is not known.
+func (c *jsonConverter) value(tag byte, t *typeInfo) error {
+	t = t.target()
 	if c.err != nil || c.depth >= 3*maxDepth {
 		return cmp.Or(c.err, errTooDeep)
 	}
@@ -66,10 +72,18 @@ func (c *jsonConverter) value(tag byte) error {
 	case tagString, tagText:
 		return c.scalar(string(c.bytes()))
 	case tagBytes:
-		return c.scalar(c.bytes())
+		data := c.bytes()
+		if t.kind != reflect.Array || t.methods != nil {
+			return c.scalar(data)
+		}
+		c.write(strings.ReplaceAll(fmt.Sprint(data), " ", ",")) // only slices are in base64
+		return nil
 	case tagTime:
-		t, err := parseTime(c.bytes())
-		return cmp.Or(err, c.scalar(t))
+		at, err := parseTime(c.bytes())
+		if at.Location() != time.Local && !isFixed(at) {
+			return c.unconvertible(errors.New("the type now decodes this time as JSON, which would lose its time zone"))
+		}
+		return cmp.Or(err, c.scalar(at))
 	case tagJSON:
 		data := string(c.bytes())
 		c.hasData = c.hasData || !slices.Contains([]string{"", "null", "{}", "[]"}, data)
@@ -77,14 +91,21 @@ func (c *jsonConverter) value(tag byte) error {
 		return nil
 	case tagBinary, tagGob:
 		c.bytes()
-		return c.unconvertible(errors.New("the type has lost the method that decodes the data"))
+		return c.unconvertible(errors.New("the data needs the method UnmarshalBinary or GobDecode of its earlier type"))
 	case tagReference:
 		c.uvarint()
 		return c.unconvertible(errSharedTypeChanged)
+	case tagPart:
+		err := c.value(c.tag(), nil)
+		_, _, _ = c.uvarint(), c.uvarint(), c.uvarint()
+		return cmp.Or(err, c.unconvertible(errSharedTypeChanged))
+	case tagPatched:
+		err := cmp.Or(c.value(c.tag(), nil), c.value(c.tag(), nil))
+		return cmp.Or(err, c.unconvertible(errors.New("the type now decodes this value as JSON, which would change it")))
 	case tagList, tagMap:
-		return c.items(tag == tagMap)
+		return c.items(tag == tagMap, t.elem)
 	case tagStruct:
-		return c.fields()
+		return c.fields(t)
 	case tagEmpty:
 		defer func(before bool) { c.hasData = before }(c.hasData)
 	case tagShared:
@@ -95,11 +116,11 @@ func (c *jsonConverter) value(tag byte) error {
 	default:
 		return errMalformed
 	}
-	return c.value(c.tag())
+	return c.value(c.tag(), t)
 }
 
 // items converts a list or a map.
-func (c *jsonConverter) items(isMap bool) error {
+func (c *jsonConverter) items(isMap bool, elem *typeInfo) error {
 	brackets := "[]"
 	if isMap {
 		brackets = "{}"
@@ -110,7 +131,7 @@ func (c *jsonConverter) items(isMap bool) error {
 			c.write(",")
 		}
 		if start := len(c.out); isMap {
-			if err := c.value(c.tag()); err != nil {
+			if err := c.value(c.tag(), nil); err != nil {
 				return err
 			}
 			if start < len(c.out) && c.out[start] != '"' { // a number
@@ -118,7 +139,7 @@ func (c *jsonConverter) items(isMap bool) error {
 			}
 			c.write(":")
 		}
-		if err := c.value(c.tag()); err != nil {
+		if err := c.value(c.tag(), elem); err != nil {
 			return err
 		}
 	}
@@ -126,20 +147,49 @@ func (c *jsonConverter) items(isMap bool) error {
 	return nil
 }
 
-func (c *jsonConverter) fields() error {
+func (c *jsonConverter) fields(t *typeInfo) error {
 	c.write("{")
-	for separator := ""; ; separator = "," {
-		name := string(c.bytes())
-		if name == "" {
-			c.write("}")
-			return nil
-		}
-		if !c.discard {
-			quoted, _ := json.Marshal(name) // never fails
-			c.write(separator + string(quoted) + ":")
-		}
-		if err := c.value(c.tag()); err != nil {
+	for name := string(c.bytes()); name != ""; name = string(c.bytes()) {
+		if err := c.field(t, name); err != nil {
 			return inField(name, err)
 		}
 	}
+	c.out = bytes.TrimSuffix(c.out, []byte(","))
+	c.write("}")
+	return nil
+}
+
+// field converts a field of the struct t, and adds a comma unless it has written nothing.
+func (c *jsonConverter) field(t *typeInfo, name string) error {
+	tag := c.tag()
+	if tag == tagZero {
+		return nil // null would not decode to the zero value
+	}
+	f, declared := &field{}, reflect.StructField{}
+	if known := t.fieldNamed(name); known != nil {
+		f, declared = known, t.typ.FieldByIndex(known.index)
+	}
+	start := len(c.out)
+	if err := c.value(tag, f.typeInfo); err != nil || c.discard {
+		return err
+	}
+	value, inner := c.out[start:], f.target()
+	tagName, options, _ := strings.Cut(declared.Tag.Get("json"), ",")
+	switch {
+	case declared.Anonymous && tagName == "" && inner.kind == reflect.Struct && inner.methods == nil:
+		// Package json inlines the fields behind an embedded pointer.
+		if c.out = c.out[:start]; tag != tagNil && len(value) > len("{}") {
+			c.out = append(append(c.out, value[1:len(value)-1]...), ',')
+		}
+		return nil
+	case strings.Contains(options, "string") && tag != tagNil && inner.methods == nil && inner.elem == nil && inner.kind != reflect.Struct:
+		c.out = append(c.out[:start], quote(string(value))...)
+	}
+	c.out = append(slices.Insert(c.out, start, append(quote(name), ':')...), ',')
+	return nil
+}
+
+func quote(s string) []byte {
+	quoted, _ := json.Marshal(s) // never fails
+	return quoted
 }

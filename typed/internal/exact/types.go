@@ -2,6 +2,7 @@ package exact
 
 import (
 	"cmp"
+	"encoding"
 	"encoding/json"
 	"reflect"
 	"slices"
@@ -56,6 +57,7 @@ type typeInfo struct {
 	equal      func(a, b reflect.Value) bool
 	comparison func(a, b reflect.Value) bool // see knownComparison
 
+	marshals   bool // it has MarshalJSON or MarshalText
 	dropped    bool
 	isBytes    bool // a slice or an array of plain bytes
 	opaque     bool // it has a field that is not encoded, or a kind that can't be
@@ -80,6 +82,17 @@ func (f *field) of(v reflect.Value) reflect.Value {
 	}
 	return reflect.NewAt(f.typ, unsafe.Pointer(v.UnsafeAddr())).Elem()
 }
+
+// target returns the type that t points to, through any number of pointers. For nil, which stands for an unknown
+// type, it returns a type without a kind.
+func (t *typeInfo) target() *typeInfo {
+	for t != nil && t.kind == reflect.Pointer {
+		t = t.elem
+	}
+	return cmp.Or(t, unknownType)
+}
+
+var unknownType = &typeInfo{}
 
 // zero returns an addressable zero value.
 func (t *typeInfo) zero() reflect.Value { return reflect.New(t.typ).Elem() }
@@ -113,7 +126,6 @@ func infoOf(typ reflect.Type) *typeInfo {
 	graph := typeGraph{}
 	result := graph.add(typ)
 	// These properties depend on other types, so they are derived when the graph is whole.
-	always := func(*typeInfo) bool { return true }
 	for _, t := range graph {
 		t.addEncoded(t, nil)
 		t.recursive = t.reaches(always, func(p *typeInfo) bool { return p == t || p.kind == reflect.Interface })
@@ -125,6 +137,13 @@ func infoOf(typ reflect.Type) *typeInfo {
 		t.linked = t.reaches(always, func(p *typeInfo) bool {
 			return p.kind == reflect.UnsafePointer || p.recursive && p.reaches(always, func(q *typeInfo) bool { return q == p })
 		})
+	}
+	for _, t := range graph {
+		// For the key of a map, package json calls methods only if the type has UnmarshalText.
+		if t.key != nil && t.key.kind != reflect.Struct && !Implements[encoding.TextUnmarshaler](t.key.typ) {
+			t.key = new(*t.key)
+			t.key.methods = nil
+		}
 	}
 	infos.Store(typ, result)
 	return result
@@ -141,6 +160,7 @@ func (g typeGraph) add(typ reflect.Type) *typeInfo {
 		typ:        typ,
 		kind:       typ.Kind(),
 		methods:    methodsOf(typ),
+		marshals:   Implements[json.Marshaler](typ) || Implements[encoding.TextMarshaler](typ),
 		comparison: knownComparison(typ),
 		dropped:    typ.Kind() == reflect.Struct && typ.NumField() == 1 && typ.Field(0).Type == reflect.TypeFor[Dropped](),
 	}
@@ -185,6 +205,14 @@ func (t *typeInfo) addEncoded(from *typeInfo, index []int) {
 			t.encoded = append(t.encoded, &field{typeInfo: f.typeInfo, name: name, index: index, omittable: omittable})
 		}
 	}
+}
+
+func always(*typeInfo) bool { return true }
+
+// CallsMethods reports whether encoding or decoding a value of the type may call a method of the program.
+func CallsMethods(typ reflect.Type) bool {
+	has := func(t *typeInfo) bool { return t.methods != nil && t.typ != timeType }
+	return has(infoOf(typ)) || infoOf(typ).reaches(always, has)
 }
 
 // reaches reports whether a type that t is built from matches. It looks into the types for which enter returns true.

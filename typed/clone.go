@@ -1,0 +1,122 @@
+package typed
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/musterhq/muster/statemachine"
+	"github.com/musterhq/muster/typed/internal/exact"
+)
+
+// cloningMachine is a machine whose state has a Clone method.
+type cloningMachine[S, C, R any] struct{ *machine[S, C, R] }
+
+// cloneCheck records that Clone has returned a copy that differs from the state. Such a machine saves the state
+// itself, within Capture.
+type cloneCheck struct {
+	failed bool
+	took   time.Duration // time for the last save within Capture
+	wanted atomic.Bool   // the node has tried to save a capture that had no snapshot
+}
+
+const (
+	// cloneSample is the number of elements of each map or slice in which a clone is compared with the state.
+	cloneSample = 5000
+	// quickSave is the longest time for a save that is done without knowing whether the node needs it.
+	quickSave = 100 * time.Millisecond
+)
+
+// Capture implements statemachine.MemoryCapturer.
+func (m cloningMachine[S, C, R]) Capture() statemachine.Saver {
+	if m.isPaused() {
+		return &captured[S, C, R]{err: errPaused}
+	}
+	c := &captured[S, C, R]{program: m.program, contents: m.contents}
+	var err error
+	if c.contents.state, err = m.cloneState(); err != nil {
+		c.err = unsavable(fmt.Errorf("clone the state: %w", err))
+		return c
+	}
+	c.contents.sessions, c.contents.keys.positions, c.contents.unreported = m.contents.sessions.clone(), nil, m.reports.save()
+	if !m.isTrueClone(c.contents.state) {
+		c.write = m.saveNow()
+	}
+	return c
+}
+
+func (m cloningMachine[S, C, R]) cloneState() (_ *S, err error) {
+	defer exact.Recover(&err)
+	m.mu.Lock() // cloning a copy-on-write structure changes the original
+	defer m.mu.Unlock()
+	if state := m.clone(m.contents.state); state != nil {
+		return state, nil
+	}
+	return nil, errors.New("Clone has returned nil")
+}
+
+// isTrueClone reports whether a snapshot can be made from the clone. A snapshot is verified only against its
+// source, so a field that Clone forgets must be found here. Commands wait meanwhile, so only a sample is compared.
+// One difference counts for good, because the next sample might miss it.
+func (m cloningMachine[S, C, R]) isTrueClone(clone *S) bool {
+	if m.clones.failed {
+		return false
+	}
+	_, err := exact.Rules{Level: exact.Equivalent, Sample: cloneSample}.Compare(m.contents.state, clone)
+	if m.clones.failed = err != nil; err != nil {
+		m.opt.Logger.Error("the result of Clone differs from the state, so this member pauses for each snapshot", "error", err)
+	}
+	return err == nil
+}
+
+// saveNow saves the state in memory, and returns a function that writes the result. Most captures are only
+// hashed, so a large state is saved only after the node has asked for that once.
+func (m cloningMachine[S, C, R]) saveNow() func(io.Writer) error {
+	check := &m.clones
+	if check.took > quickSave && !check.wanted.Load() {
+		return func(io.Writer) error {
+			check.wanted.Store(true)
+			return unsavable(errors.New("the result of Clone differs from the state; the next attempt does without Clone"))
+		}
+	}
+	var saved bytes.Buffer
+	began := time.Now()
+	err := m.Save(&saved)
+	check.took = time.Since(began)
+	return func(w io.Writer) error {
+		if check.wanted.Store(false); err != nil {
+			return err
+		}
+		return writeAll(w, saved.Bytes())
+	}
+}
+
+// captured is a copy of the contents that later commands don't change.
+type captured[S, C, R any] struct {
+	program  *program[S, C, R]
+	contents contents[S, R]
+	write    func(io.Writer) error // if not nil, it writes the snapshot
+	err      error                 // why there is no copy
+}
+
+// Save implements statemachine.Saver.
+func (c *captured[S, C, R]) Save(w io.Writer) error {
+	switch {
+	case c.err != nil:
+		return c.err
+	case c.write != nil:
+		return c.write(w)
+	}
+	return c.program.save(w, &c.contents)
+}
+
+// Hash implements statemachine.Hasher.
+func (c *captured[S, C, R]) Hash() (uint64, error) {
+	if c.err != nil {
+		return 0, c.err
+	}
+	return c.program.hash(&c.contents, unlimited)
+}

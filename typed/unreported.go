@@ -1,0 +1,161 @@
+package typed
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"sort"
+	"sync"
+	"sync/atomic"
+
+	"github.com/musterhq/muster"
+)
+
+const (
+	maxFailures         = 1 << 16 // that a member remembers
+	maxReportedFailures = 128     // in one report
+)
+
+// reports holds what this member can report, and what it should. None of that is replicated.
+type reports struct {
+	work      chan struct{} // wakes sendReports
+	dismissed atomic.Bool   // a command was dismissed, so sendReports must take a snapshot
+
+	mu         sync.Mutex
+	after      uint64                   // the outcomes up to this sequence number are not known
+	failures   []failure                // of the later commands, in ascending order
+	wanted     map[uint64]chan struct{} // by sequence number; closed when the log has the report
+	unreported []uint64                 // the commands that older members may still dismiss, in ascending order
+}
+
+func (r *reports) wake() {
+	select {
+	case r.work <- struct{}{}:
+	default:
+	}
+}
+
+// save encodes the unreported commands for a snapshot: their count, their sequence numbers, and the failures since
+// the first. Without them, a member that has loaded the snapshot would not notice a dismissal.
+func (r *reports) save() []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.unreported) == 0 {
+		return nil
+	}
+	b := appendUvarints(appendUvarints(nil, uint64(len(r.unreported))), r.unreported...)
+	return appendFailures(b, r.between(r.unreported[0], math.MaxUint64))
+}
+
+// load is called when a snapshot has replaced the commands up to seq. saved is the result of save.
+func (r *reports) load(seq uint64, saved []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	in := reader{data: saved}
+	r.after, r.unreported = seq, nil
+	for range in.count(1) {
+		r.unreported = append(r.unreported, in.uvarint())
+		r.after = r.unreported[0] - 1
+	}
+	r.failures = in.failures()
+	r.finish(0, r.after)
+}
+
+func (r *reports) addUnreported(seq uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unreported = append(r.unreported, seq)
+}
+
+// lastUnreported returns the newest unreported command, or 0.
+func (r *reports) lastUnreported() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.unreported) == 0 {
+		return 0
+	}
+	return r.unreported[len(r.unreported)-1]
+}
+
+func (r *reports) addFailure(f failure) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failures = append(r.failures, f); len(r.failures) > maxFailures {
+		r.after, r.failures = r.failures[0].seq, r.failures[1:]
+		r.finish(0, r.after)
+	}
+}
+
+// finish ends the wait for the reports of a range of commands. The caller holds mu.
+func (r *reports) finish(first, last uint64) {
+	r.unreported = slices.DeleteFunc(r.unreported, func(seq uint64) bool { return first <= seq && seq <= last })
+	for seq, done := range r.wanted {
+		if first <= seq && seq <= last {
+			close(done)
+			delete(r.wanted, seq)
+		}
+	}
+}
+
+// logged is called for each report in the log.
+func (r *reports) logged(x *report) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.finish(x.first, x.last)
+}
+
+// contradicts reports whether the log has no report of the command, and this member has accepted it.
+func (r *reports) contradicts(dismissed uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(r.unreported, dismissed) && len(r.between(dismissed, dismissed)) == 0
+}
+
+// between returns the failures in a range of commands. The caller holds mu.
+func (r *reports) between(first, last uint64) []failure {
+	later := r.failures[sort.Search(len(r.failures), func(i int) bool { return r.failures[i].seq >= first }):]
+	return later[:sort.Search(len(later), func(i int) bool { return later[i].seq > last })]
+}
+
+// want makes this member report a command that it has applied, and that is not disputed. The result is closed when
+// the log has a report. It is nil if the member doesn't know the outcome.
+func (r *reports) want(seq uint64) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if seq > r.after && r.wanted[seq] == nil {
+		if r.wanted == nil {
+			r.wanted = map[uint64]chan struct{}{}
+		}
+		r.wanted[seq] = make(chan struct{})
+		r.wake()
+	}
+	return r.wanted[seq]
+}
+
+// await calls want, and waits for the report.
+func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
+	if done := r.want(seq); done != nil {
+		return receive(ctx, node, done)
+	}
+	return nil
+}
+
+// next returns a report of the wanted commands, or nil if there are none.
+func (r *reports) next() *report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	wanted := slices.Collect(maps.Keys(r.wanted))
+	if len(wanted) == 0 {
+		return nil
+	}
+	x := &report{kind: kindReport, first: slices.Min(wanted), last: slices.Max(wanted)}
+	if len(r.unreported) > 0 {
+		x.first = min(x.first, r.unreported[0]) // its caller may have given up, but later results depend on it
+	}
+	if x.failures = r.between(x.first, x.last); len(x.failures) > maxReportedFailures {
+		x.failures = x.failures[:maxReportedFailures]
+		x.last = x.failures[maxReportedFailures-1].seq
+	}
+	return x
+}
