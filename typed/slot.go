@@ -3,6 +3,7 @@ package typed
 import (
 	"context"
 	"errors"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -15,8 +16,10 @@ type slot struct {
 	number uint64 // of the last command
 	buffer []byte // memory for the encoding of the next command
 
-	timer  *time.Timer // calls cancel
-	cancel atomic.Value
+	// The context of the last attempt, and the caller's context from which it is derived.
+	limited, parent context.Context
+	timer           *time.Timer // calls cancel
+	cancel          atomic.Value
 }
 
 // maxSlotBuffer is the size of the largest buffer that a slot keeps.
@@ -49,19 +52,9 @@ func (r *Replica[S, C, R]) releaseSlot(s *slot) {
 	r.free = append(r.free, s)
 }
 
-// attempt proposes a command once. The timeout is not a deadline of the context, because the node
-// refuses commands that it can't apply before the caller's deadline.
+// attempt proposes a command once.
 func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeout time.Duration) (result any, timedOut bool, err error) {
-	limited, cancel := context.WithCancel(ctx)
-	defer cancel()
-	s.cancel.Store(cancel)
-	if s.timer == nil {
-		// If the timer fires late, it ends the next attempt, which is then retried.
-		s.timer = time.AfterFunc(timeout, func() { s.cancel.Load().(context.CancelFunc)() })
-	} else {
-		s.timer.Reset(timeout)
-	}
-	defer s.timer.Stop()
+	limited := s.limit(ctx, timeout)
 	result, err = node.Propose(limited, cmd)
 	if err == nil || limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return result, false, err
@@ -74,3 +67,30 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 	}
 	return nil, true, muster.ErrNotLeader
 }
+
+// limit returns a context that ends with ctx or after the timeout. The timeout is not a deadline of the context,
+// because the node refuses commands that it can't apply before the caller's deadline.
+//
+// Callers that share a context contend for its lock when they derive from it. So the slot keeps the derived context
+// for the next attempt, until the timer releases it. If the timer fires late, it ends that attempt, which is retried.
+func (s *slot) limit(ctx context.Context, timeout time.Duration) context.Context {
+	if s.timer == nil {
+		s.derive(ctx)
+		s.timer = time.AfterFunc(timeout, s.release)
+		return s.limited
+	}
+	canCompare := reflect.TypeOf(ctx).Kind() == reflect.Pointer || ctx == context.Background()
+	if running := s.timer.Reset(timeout); !running || !canCompare || ctx != s.parent || s.limited.Err() != nil {
+		s.release()
+		s.derive(ctx)
+	}
+	return s.limited
+}
+
+func (s *slot) derive(ctx context.Context) {
+	limited, cancel := context.WithCancel(ctx)
+	s.limited, s.parent = limited, ctx
+	s.cancel.Store(cancel)
+}
+
+func (s *slot) release() { s.cancel.Load().(context.CancelFunc)() }

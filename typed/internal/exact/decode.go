@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"reflect"
+	"sync"
 	"time"
 )
 
@@ -33,9 +34,15 @@ func Decode(r io.Reader, target any, s Strictness) error {
 
 // Unmarshal decodes what [Append] or [AppendCommand] has written. The target doesn't refer to data afterwards.
 func Unmarshal(data []byte, target any, s Strictness) error {
-	d := decoder{input: input{data: data}, strictness: s}
-	return d.whole(target)
+	d := decoders.Get().(*decoder)
+	d.data, d.strictness = data, s
+	err := d.whole(target)
+	*d = decoder{}
+	decoders.Put(d)
+	return err
 }
+
+var decoders = sync.Pool{New: func() any { return new(decoder) }}
 
 type decoder struct {
 	input
@@ -188,7 +195,10 @@ func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
 	case tag == tagNil:
 		v.SetZero()
 	case tag == tagBytes && t.isBytes && t.kind == reflect.Slice:
-		v.SetBytes(append([]byte{}, d.bytes()...))
+		data := d.bytes()
+		copied := make([]byte, len(data))
+		copy(copied, data)
+		v.SetBytes(copied)
 	case (tag == tagList || tag == tagBytes) && (t.kind == reflect.Slice || t.kind == reflect.Array):
 		return d.elements(tag, t, v)
 	case tag == tagMap && t.kind == reflect.Map:

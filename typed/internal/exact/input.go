@@ -63,6 +63,10 @@ func (in *input) tag() byte {
 }
 
 func (in *input) uvarint() uint64 {
+	if b := in.data; len(b) > 0 && b[0] < 0x80 {
+		in.data = b[1:]
+		return uint64(b[0])
+	}
 	in.has(binary.MaxVarintLen64)
 	x, n := binary.Uvarint(in.data)
 	if n <= 0 {
