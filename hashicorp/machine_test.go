@@ -209,3 +209,25 @@ func TestNoSnapshotRestoreOnStartSkipsOnlyKnownSnapshots(t *testing.T) {
 		want(1, 3)
 	})
 }
+
+// With the time of the command before the outage, a lease that the new command grants would have expired already.
+func TestCommandThatWaitsForAQuorumHasACurrentTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, fsms["FSM"], nil)
+		c.Start()
+		c.Ready(t.Context())
+		apply(t, c.Member("n1"), "a=1")
+		c.Crash()
+		time.Sleep(24 * time.Hour)
+		c.Start("n1")
+		m := c.Member("n1")
+		var writer sync.WaitGroup
+		writer.Go(func() { apply(t, m, "a=2") })
+		time.Sleep(100 * time.Millisecond)
+		c.Start()
+		writer.Wait()
+		if at := kvOf(m.Machine).applied()[1].AppendedAt; time.Since(at) > time.Minute {
+			t.Errorf("the time of the command is %v old", time.Since(at))
+		}
+	})
+}

@@ -57,7 +57,7 @@ func (n *Node) compareClocks() {
 		}
 		n.watchClock()
 		if n.commandClock.unused.Load() != nil {
-			n.CommandTime(n.ctx) // so that the reason ends without a command
+			n.tryCommandTime(n.ctx) // so that the reason ends without a command
 		}
 		if peers := n.tr.Peers(); len(peers) > 0 {
 			n.compareClock(peers[turn%len(peers)])

@@ -27,7 +27,7 @@ const (
 // isAhead reports whether a is ahead of b by more than the tolerance.
 func isAhead(a, b time.Time) bool { return a.After(b.Add(timeTolerance)) }
 
-// neverSet reports whether t is from a clock that has begun at its epoch.
+// neverSet reports whether t is so early that its clock can't have been set.
 func neverSet(t time.Time) bool { return t.Year() < 1990 }
 
 // overflows reports whether t is too late for nanoseconds in an int64, which is how commands store it.
@@ -36,7 +36,7 @@ func overflows(t time.Time) bool { return t.Year() > 2261 }
 // clockReading is what a wall clock has shown at one moment of the monotonic clock.
 type clockReading struct{ wall, at time.Time }
 
-// now returns what the clock shows now unless it has jumped, or the zero time if it has shown that.
+// now returns the reading plus the time that has passed since. A zero reading stays zero.
 func (r clockReading) now() time.Time {
 	if r.wall.IsZero() {
 		return r.wall
@@ -89,19 +89,32 @@ func (n *Node) replicatedTime() time.Time {
 
 // CommandTime returns the time for a command; see muster.Node.CommandTime.
 func (n *Node) CommandTime(ctx context.Context) time.Time {
-	t := n.wallTime()
+	t, checked := n.tryCommandTime(ctx)
+	if !checked {
+		// The command would wait for a quorum too. It would then be applied with the time from before the outage.
+		if _, err := n.ReadIndex(ctx); err == nil {
+			t, _ = n.tryCommandTime(ctx)
+		}
+	}
+	return t
+}
+
+// tryCommandTime is like CommandTime, but polls at most once. checked is false if too few members have responded.
+func (n *Node) tryCommandTime(ctx context.Context) (t time.Time, checked bool) {
+	t, checked = n.wallTime(), true
 	var unused *event.Reason
 	if isAhead(t, n.replicatedTime()) {
 		p, err := n.awaitPoll(ctx)
 		if err != nil {
-			return n.replicatedTime()
+			return n.replicatedTime(), false
 		}
 		t, unused = n.chooseTime(p)
+		checked = p.enough
 	}
 	if c := &n.commandClock; c.unused.Load() != unused && c.unused.Swap(unused) == nil && unused != nil {
 		n.log.Warn(unused.Text, "reason", unused.Code, "way_out", unused.WayOut)
 	}
-	return t
+	return t, checked
 }
 
 // chooseTime returns the time for a command, with a reason if that is not the time of this node's clock.

@@ -142,7 +142,7 @@ func TestClocksWhileMembersAreDown(t *testing.T) {
 
 		c.Isolate("n2")
 		time.Sleep(10 * time.Second)
-		if got := n2.CommandTime(t.Context()); got.Sub(began).Abs() > time.Second {
+		if got := n2.CommandTime(within(t, time.Minute)); got.Sub(began).Abs() > time.Second {
 			t.Errorf("got %v, want the replicated time %v", got, began)
 		}
 		n2.wantReason(event.CodeClockNotUsed, true)
@@ -150,6 +150,20 @@ func TestClocksWhileMembersAreDown(t *testing.T) {
 		c.Heal()
 		time.Sleep(10 * time.Second)
 		n2.wantReason(event.CodeClockNotUsed, false)
+	})
+}
+
+// With the time from before the outage, a lease that the command grants would have expired already.
+func TestCommandTimeWaitsForAQuorum(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		m := startTimed(t, 0, 0, 0)[0]
+		m.submit(0)
+		m.c.Isolate(m.Name)
+		time.Sleep(2 * time.Minute)
+		time.AfterFunc(20*time.Second, m.c.Heal)
+		if age := time.Since(m.CommandTime(within(t, time.Minute))); age > time.Second {
+			t.Errorf("the time is %v old", age)
+		}
 	})
 }
 
