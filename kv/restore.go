@@ -40,7 +40,7 @@ type ImageInfo struct {
 
 // PrepareFounding prepares dir, which [Import], [Load] or [Store.Checkpoint] has written, as the initial state
 // of a new cluster. No other process may use dir. The leader's term in the lease records is
-// cleared, because the new cluster counts terms from the beginning. The state of the server's
+// cleared, because the new cluster may begin in a lower term. The state of the server's
 // backups is removed.
 // PrepareFounding returns the log index at which the new cluster starts. All
 // changes are durable on return.

@@ -30,7 +30,7 @@ import (
 // ErrReplayDiffers means that a replay of the log has not led to the state that the member had before.
 var ErrReplayDiffers = errors.New("replaying the log has changed acknowledged results")
 
-// maxStopHash is the longest time for a hash with which the state is still hashed at a stop.
+// maxStopHash limits the delay of Close: if the last hash took longer, the state is not hashed at a stop.
 const maxStopHash = time.Second
 
 // hashFile is the document that datadir.Dir.SaveHashes saves.
@@ -259,7 +259,7 @@ func (n *Node) saveHashes() {
 	r.file = file
 }
 
-// hashesToSave returns the newest agreed hash, and the newest hash if that is another. It returns none if the members
+// hashesToSave returns the newest agreed hash, and a newer hash if there is one. It returns none if the members
 // have differed lately: no replay would reproduce the hashes of a program that is not deterministic.
 func (n *Node) hashesToSave() []savedHash {
 	r, h, alone := &n.replay, &n.hashes, len(n.live.view.Load().Membership.Members) == 1
@@ -297,7 +297,8 @@ func (n *Node) hashesToSave() []savedHash {
 }
 
 // discardReplayed moves the files of the closed state machine aside after ErrReplayDiffers. They hold the changed
-// state, so the next start would replay nothing and notice nothing. Now it rebuilds them from the snapshot and the log.
+// state, with which the next start would replay nothing and notice nothing. Without the files, that start rebuilds the
+// state from the snapshot and the log.
 func (n *Node) discardReplayed() error {
 	dir := n.cfg.Dir
 	if files, err := dir.FS().List(dir.MachinePath()); err != nil || len(files) == 0 {

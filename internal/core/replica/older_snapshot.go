@@ -9,9 +9,9 @@ import (
 	"github.com/musterhq/muster/cluster"
 )
 
-// A leader normally sends a snapshot that is newer than the last configuration change. While its state can't be saved,
-// it has no such snapshot, and no lost member could be replaced. It then sends the snapshot that it has, and the log
-// after it. A new member is not listed in that snapshot, and learns of its own addition from the log.
+// A leader normally sends a snapshot that is newer than the last configuration change. It can't take one while its
+// state can't be saved. So that lost members can still be replaced, it then sends its older snapshot and the log after
+// it. A new member is not listed in that snapshot, and learns of its own addition from the log.
 
 // acceptsUnlisted is the RejectHint of a heartbeat response whose sender accepts a snapshot that doesn't list it. Raft
 // doesn't use that field in heartbeat responses. Earlier releases never set it, and wait for a newer snapshot.

@@ -12,14 +12,14 @@ const (
 	// maxClockTerm is the highest term that is taken from a clock, which is then in the year 2112. JavaScript and
 	// Prometheus represent numbers exactly up to twice this value.
 	maxClockTerm = 1 << 52
-	// unseenTerms is the number of terms that are skipped at least if the clock is of no use.
+	// unseenTerms is the minimum number of terms that are skipped if the clock is behind or out of range.
 	unseenTerms = 1_000_000
 	// termSkew is the number of terms by which the clocks of two founders may differ and still count as equal.
 	termSkew = uint64(time.Minute / time.Microsecond)
 )
 
-// recoveryTerm returns the first term of a cluster that is recovered at the given time, from data whose highest term
-// is known.
+// recoveryTerm returns the first term of a cluster that is recovered at the given time. known is the highest term
+// in the recovered data.
 func recoveryTerm(known uint64, now time.Time) uint64 {
 	if now.Unix() < 0 || now.After(time.UnixMicro(maxClockTerm)) {
 		return known + unseenTerms
