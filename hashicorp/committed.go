@@ -191,7 +191,9 @@ func (h *history) findBase(ctx context.Context) error {
 			err = h.findLog(ctx, entryID{s.Term, s.Index})
 		}
 		if err == nil {
-			h.base, h.baseSize = &s, size
+			if h.base, h.baseSize = &s, size; size == 0 {
+				h.avoidEmptyBase(ctx)
+			}
 			return nil
 		}
 		h.damage = append(h.damage, err)
@@ -201,6 +203,17 @@ func (h *history) findBase(ctx context.Context) error {
 		return fmt.Errorf("no intact snapshot and log reach index %d: %w", h.end.index, errors.Join(append(h.damage, err)...))
 	}
 	return nil
+}
+
+// avoidEmptyBase uses the whole log if a member still has it, because an empty snapshot may be that of a stub. The FSM
+// still restores zero bytes first, which clears its state if it is no stub.
+func (h *history) avoidEmptyBase(ctx context.Context) {
+	if h.findLog(ctx, entryID{}) == nil {
+		h.base = nil
+		return
+	}
+	h.damage = append(h.damage, fmt.Errorf("snapshot %s is empty; unless the state was empty too, the commands up to "+
+		"index %d are missing", h.base.ID, h.base.Index))
 }
 
 // findLog sets h.from to a member that has all entries from after to h.end.

@@ -27,6 +27,10 @@ type Options struct {
 	// restore a snapshot that this member's FSM has written or restored before. The commands after the snapshot are
 	// still applied again. The first start after Import or muster.RestoreFrom always restores the snapshot.
 	NoSnapshotRestoreOnStart bool
+
+	// AllowEmptySnapshots is for an FSM whose empty state is a snapshot of zero bytes. By default, an FSM that has
+	// applied commands but never written a byte is taken for one without snapshots, and the node keeps its whole log.
+	AllowEmptySnapshots bool
 }
 
 // Machine is a [statemachine.Machine] that runs a raft.FSM, which may be a raft.BatchingFSM. As with hashicorp/raft, a
@@ -43,6 +47,10 @@ type Machine struct {
 	dir     string
 	through uint64                   // the applied index of muster's log
 	at      atomic.Pointer[position] // of the last command that the FSM has applied
+
+	// The node doesn't call Capture or Restore while a checkpoint is written, so these fields need no lock.
+	persists bool    // Persist is known not to be a stub
+	last     *header // of the checkpoint in lastDir, or nil
 }
 
 // position is the index, term and time of a command. The zero value comes before all commands.
@@ -152,6 +160,9 @@ func (m *Machine) Capture() (statemachine.Captured, error) {
 	if err == nil && snapshot == nil {
 		err = errors.New("it returned nil")
 	}
+	if err != nil && m.last != nil && m.last.At == *m.at.Load() {
+		return &unchanged{m, m.through, *m.last}, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: FSM.Snapshot: %w", statemachine.ErrUnsavable, err)
 	}
@@ -171,8 +182,11 @@ func (m *Machine) Checkpoint(dir string) error {
 // Restore implements [statemachine.Machine].
 func (m *Machine) Restore(dir string, through uint64) error {
 	skip := m.through == 0 && m.isKnown(through)
+	var h header
 	err := readCheckpoint(dir, through, func(c checkpoint) error {
-		switch {
+		switch h = c.header; {
+		case c.SnapshotSize != onlySnapshot && c.At == *m.at.Load():
+			return nil // this member has loaded the same import
 		case c.snapshot == nil && m.through > 0:
 			return errors.New("an imported log without a snapshot can't replace a state")
 		case c.snapshot != nil && !skip:
@@ -198,8 +212,16 @@ func (m *Machine) Restore(dir string, through uint64) error {
 		return err
 	}
 	m.through = through
-	m.setKnown(through)
+	m.noteCheckpoint(dir, through, h)
 	return nil
+}
+
+// noteCheckpoint records that the checkpoint in dir was written or restored.
+func (m *Machine) noteCheckpoint(dir string, through uint64, h header) {
+	// A stub has no checkpoint of its own after the first command, because it would have been refused.
+	m.persists = m.persists || h.SnapshotSize > 0 || h.SnapshotSize == onlySnapshot && h.At.Index > 0
+	m.setKnown(through)
+	m.linkLast(dir, h)
 }
 
 // knownFile holds muster's index of the last snapshot that the FSM has written or restored.
@@ -233,7 +255,8 @@ type captured struct {
 
 // Checkpoint implements [statemachine.Captured].
 func (c *captured) Checkpoint(ctx context.Context, dir string) error {
-	err := writeCheckpoint(ctx, dir, c.through, header{At: c.at, SnapshotSize: onlySnapshot}, func(w io.Writer) error {
+	m, h := c.machine, header{At: c.at, SnapshotSize: onlySnapshot}
+	err := writeCheckpoint(ctx, dir, c.through, h, func(w io.Writer) error {
 		s := &sink{w: w, id: fmt.Sprintf("%d-%d-%d", c.at.Term, c.at.Index, time.Now().UnixMilli())}
 		switch err := c.snapshot.Persist(s); {
 		case s.err != nil:
@@ -242,11 +265,14 @@ func (c *captured) Checkpoint(ctx context.Context, dir string) error {
 			return fmt.Errorf("%w: FSMSnapshot.Persist: %w", statemachine.ErrUnsavable, err)
 		case s.canceled:
 			return fmt.Errorf("%w: FSMSnapshot.Persist canceled the snapshot", statemachine.ErrUnsavable)
+		case !s.written && c.at.Index > 0 && !m.persists && !m.opt.AllowEmptySnapshots:
+			return fmt.Errorf("%w: FSMSnapshot.Persist wrote nothing; implement it, or set Options.AllowEmptySnapshots "+
+				"if the state is really empty", statemachine.ErrUnsavable)
 		}
 		return s.Close()
 	})
 	if err == nil {
-		c.machine.setKnown(c.through)
+		m.noteCheckpoint(dir, c.through, h)
 	}
 	return err
 }
@@ -262,6 +288,7 @@ type sink struct {
 	w                io.Writer
 	id               string
 	closed, canceled bool
+	written          bool  // at least one byte
 	err              error // of the first write that failed; the FSM may ignore it
 }
 
@@ -270,6 +297,7 @@ func (s *sink) ID() string { return s.id }
 func (s *sink) Write(p []byte) (n int, err error) {
 	if s.err == nil {
 		n, s.err = s.w.Write(p)
+		s.written = s.written || n > 0
 	}
 	return n, s.err
 }
