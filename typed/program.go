@@ -83,12 +83,12 @@ func minVersion[C any](command *C) int {
 	return 0
 }
 
-// encodeCommand sets the command of e, in the encoding that e.exact selects. It may use the memory of e.command.
+// encodeCommand sets the command of e, in the encoding that e.exact selects.
 // Members stop at a command that they can't decode, so such a command must never get into the log.
 func (p *program[S, C, R]) encodeCommand(e *envelope, command *C) (err error) {
 	c := p.commands
 	if e.exact {
-		if e.command, err = exact.AppendCommand(e.command[:0], command); err == nil && c.fallible {
+		if e.command, err = exact.MarshalCommand(command); err == nil && c.fallible {
 			err = exact.Unmarshal(e.command, new(C), exact.TrustMethods)
 		}
 	} else if e.command, err = c.encode(command); err == nil && (c.fallible || replacedInvalidUTF8(e.command)) {

@@ -133,7 +133,7 @@ func (p *program[S, C, R]) encodeState(state *S, rules exact.Rules) (data []byte
 	if err != nil {
 		if p.states.codec == nil {
 			// The errors of package json have no path. The rules for commands refuse the same values.
-			_, withPath := exact.AppendCommand(nil, state)
+			_, withPath := exact.MarshalCommand(state)
 			err = cmp.Or(withPath, err)
 		}
 		return nil, nil, err

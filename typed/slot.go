@@ -14,16 +14,12 @@ import (
 type slot struct {
 	index  int
 	number uint64 // of the last command
-	buffer []byte // memory for the encoding of the next command
 
 	// The context of the last attempt, and the caller's context from which it is derived.
 	limited, parent context.Context
 	timer           *time.Timer // calls cancel
 	cancel          atomic.Value
 }
-
-// maxSlotBuffer is the size of the largest buffer that a slot keeps.
-const maxSlotBuffer = 1 << 10
 
 // takeSlot returns the free slot that was used last, so that few slots are in use.
 func (r *Replica[S, C, R]) takeSlot(ctx context.Context) (*slot, error) {
@@ -59,6 +55,7 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 	if err == nil || limited.Err() == nil || ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return result, false, err
 	}
+	s.parent = nil // the next attempt must not reuse the ended context
 	// The timeout has ended the attempt, so the error must not match context.Canceled.
 	for _, known := range nodeErrors {
 		if errors.Is(err, known) {
@@ -71,8 +68,8 @@ func (s *slot) attempt(ctx context.Context, node *muster.Node, cmd []byte, timeo
 // limit returns a context that ends with ctx or after the timeout. The timeout is not a deadline of the context,
 // because the node refuses commands that it can't apply before the caller's deadline.
 //
-// Callers that share a context contend for its lock when they derive from it. So the slot keeps the derived context
-// for the next attempt, until the timer releases it. If the timer fires late, it ends that attempt, which is retried.
+// Deriving a context is costly at high rates, so the next attempt reuses it if its caller has the same context. If the
+// timer fires late, it ends that attempt, which is then retried.
 func (s *slot) limit(ctx context.Context, timeout time.Duration) context.Context {
 	if s.timer == nil {
 		s.derive(ctx)
@@ -80,7 +77,7 @@ func (s *slot) limit(ctx context.Context, timeout time.Duration) context.Context
 		return s.limited
 	}
 	canCompare := reflect.TypeOf(ctx).Kind() == reflect.Pointer || ctx == context.Background()
-	if running := s.timer.Reset(timeout); !running || !canCompare || ctx != s.parent || s.limited.Err() != nil {
+	if running := s.timer.Reset(timeout); !running || !canCompare || ctx != s.parent {
 		s.release()
 		s.derive(ctx)
 	}

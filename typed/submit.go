@@ -74,12 +74,9 @@ func (r *Replica[S, C, R]) submit(ctx context.Context, e envelope, command *C) (
 func (r *Replica[S, C, R]) prepare(ctx context.Context, s *slot, e *envelope, command *C) (err error) {
 	m := r.machine
 	// The command is encoded first, so that an invalid one is refused even without a quorum.
-	e.exact, e.command = m.commands.exact, s.buffer
+	e.exact = m.commands.exact
 	if err := m.encodeCommand(e, command); err != nil {
 		return err
-	}
-	if e.exact && cap(e.command) <= maxSlotBuffer {
-		s.buffer = e.command
 	}
 	if e.kind == kindKey {
 		e.digest = m.digest(command, e.command)

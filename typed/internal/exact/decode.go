@@ -32,7 +32,7 @@ func Decode(r io.Reader, target any, s Strictness) error {
 	return d.whole(target)
 }
 
-// Unmarshal decodes what [Append] or [AppendCommand] has written. The target doesn't refer to data afterwards.
+// Unmarshal decodes what [Append] or [MarshalCommand] has written. The target doesn't refer to data afterwards.
 func Unmarshal(data []byte, target any, s Strictness) error {
 	d := decoders.Get().(*decoder)
 	d.data, d.strictness = data, s

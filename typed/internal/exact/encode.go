@@ -1,6 +1,7 @@
 package exact
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"math"
 	"reflect"
+	"sync"
 	"time"
 	"unicode/utf8"
 	"unsafe"
@@ -48,18 +50,22 @@ func AppendSmall(b []byte, value any, limit int) (_ []byte, ok bool) {
 	return e.buf, err == nil && len(e.buf) <= limit
 }
 
-// AppendCommand is like [Append], but keeps the rules that JSON has set for commands. It refuses invalid UTF-8,
+// MarshalCommand is like [Append], but keeps the rules that JSON has set for commands. It refuses invalid UTF-8,
 // floats that are not finite, and values that their own methods refuse. These methods may change a value, as long
 // as they lose nothing; see [NoLoss]. Times keep only their offset, which means the same on all machines.
-func AppendCommand(b []byte, value any) ([]byte, error) {
-	e := encoder{buf: b, command: true}
+func MarshalCommand(value any) ([]byte, error) {
+	buffer := commandBuffers.Get().(*[4 << 10]byte)
+	defer commandBuffers.Put(buffer)
+	e := encoder{buf: buffer[:0], command: true}
 	t, v := root(value)
 	if t.linked {
 		e.outer = map[span]bool{}
 	}
 	err := e.value(t, v)
-	return e.buf, err
+	return bytes.Clone(e.buf), err
 }
+
+var commandBuffers = sync.Pool{New: func() any { return new([4 << 10]byte) }}
 
 // bufferBytes is how much of a stream is written or read at a time.
 const bufferBytes = 64 << 10

@@ -75,7 +75,7 @@ func TestOverlapAndDepthAreErrors(t *testing.T) {
 
 	list := new(node)
 	list.Next = list
-	_, err = AppendCommand(nil, list)
+	_, err = MarshalCommand(list)
 	wantError(t, err, "Next.Next: the value is nested")
 }
 
@@ -172,7 +172,7 @@ func TestCommandsKeepTheRulesOfJSONButLoseNothing(t *testing.T) {
 		{&box[color]{}, nil, "V: no color"},
 		{&box[color]{9}, nil, "V: panic"},
 	} {
-		data, err := AppendCommand(nil, c.command)
+		data, err := MarshalCommand(c.command)
 		wantError(t, err, c.err)
 		got := reflect.New(reflect.TypeOf(c.command).Elem()).Interface()
 		if err == nil && (Unmarshal(data, got, TrustMethods) != nil || !reflect.DeepEqual(got, c.want)) {
