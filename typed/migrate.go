@@ -8,7 +8,8 @@ import (
 )
 
 // Dropped is the type of a field whose data the program no longer needs. A member refuses a snapshot or a command
-// with data for a field that doesn't exist. To discard that data on purpose, keep the name of the field:
+// with data for a field that doesn't exist. To discard that data on purpose, raise the application version, and keep
+// the name of the field:
 //
 //	Notes typed.Dropped `json:",omitzero"`
 type Dropped struct{ _ exact.Dropped }

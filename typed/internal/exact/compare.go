@@ -16,8 +16,7 @@ import (
 )
 
 // Level says which differences between a value and its copy count; each level counts more than the one before.
-// Fields that are tagged `json:"-"`, functions,
-// channels and the types of package sync never do.
+// Fields that are tagged `json:"-"`, functions, channels and the types of package sync never count.
 type Level int
 
 const (
