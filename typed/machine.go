@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -39,6 +41,8 @@ type machine[S, C, R any] struct {
 	pause   pause
 	command C // memory for the command that is being applied
 	clones  cloneCheck
+
+	failureHashes *rate.Limiter
 }
 
 // errForgotten is the outcome of a retry whose earlier attempts may have been forgotten.

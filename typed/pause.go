@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/statemachine"
@@ -71,15 +72,23 @@ func (m *machine[S, C, R]) isDisputed(seq uint64) bool {
 // failureBudget is the number of elements of the state that are hashed for a failure.
 const failureBudget = 1000
 
+// failureHashRate limits these hashes, for each second, while no member is older. They are then only needed if a
+// member goes back to an earlier version.
+const failureHashRate = 200
+
 // noteRejection records that the last command was rejected, and begins a pause if the command is disputed.
 func (m *machine[S, C, R]) noteRejection(e *envelope, r *rejection) {
 	f := failure{seq: m.contents.seq, cause: r.cause}
 	disputed := e.program > m.opt.AppVersion && r.cause != causeError
-	if disputed || e.awaitsReport && e.program <= m.opt.AppVersion {
+	mayBeAsked := e.version < e.program && e.program <= m.opt.AppVersion // an older member may dispute the command
+	if disputed || mayBeAsked && (e.awaitsReport || m.failureHashes.AllowN(time.Unix(0, m.contents.time), 1)) {
 		h := hasher{unordered: true, shallow: true}
 		f.state = mix(1, h.hash(reflect.ValueOf(m.contents.state).Elem(), failureBudget))
 	}
 	m.reports.addFailure(f)
+	if mayBeAsked && !e.awaitsReport && !e.exact && r.cause != causeError {
+		m.reports.want(f.seq) // muster 0.3.0 may have submitted the command, and reports nothing
+	}
 	if disputed {
 		m.disputed.Store(&dispute{failure: f, awaitsReport: e.awaitsReport, err: m.notUnderstood("a command", e.program, r.err)})
 		m.reports.wake()

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/musterhq/muster"
 	"github.com/musterhq/muster/statemachine"
 )
@@ -111,6 +113,7 @@ func New[S, C, R any](apply func(*S, C, Info) (R, error), opt *Options) (*Replic
 	var id [8]byte
 	_, _ = rand.Read(id[:]) // never fails
 	m := &machine[S, C, R]{program: p, session: binary.BigEndian.Uint64(id[:]), contents: newContents[S, R]()}
+	m.failureHashes = rate.NewLimiter(failureHashRate, failureHashRate)
 	m.reports.work = make(chan struct{}, 1)
 	var memory statemachine.Memory = m
 	if p.clone != nil {

@@ -166,7 +166,7 @@ func (p *program[S, C, R]) streamState(out io.Writer, state *S, rules exact.Rule
 // must be equal instead. If the state has a Hash method, equal hashes also excuse unexported fields that differ.
 func (p *program[S, C, R]) compareStates(state, decoded *S, rules exact.Rules) error {
 	partial, err := rules.Compare(state, decoded)
-	if err != nil && p.hashes {
+	if err != nil && p.hashes && !errors.Is(err, exact.ErrUnshared) {
 		rules.ExportedOnly = true
 		partial, err = rules.Compare(state, decoded)
 	}

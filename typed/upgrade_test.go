@@ -218,8 +218,14 @@ func TestGoingBackDoesNotLoseAnAppliedCommand(t *testing.T) {
 func TestLaterVersionAnswersForACommandWithoutAReport(t *testing.T) {
 	withLedgers(t, func(c *ledgerCluster) {
 		c.run(2, "n1")
-		c.propose("n1", "mistyped", envelope{})
+		c.propose("n1", "fixed", envelope{})
 		c.submit("n2", "add", nil)
+
+		c.run(2, "n2", "n3")
+		c.Ready(c.ctx)
+		c.propose("n1", "mistyped", envelope{})
+		time.Sleep(time.Second)
+		c.run(1, "n1", "n2", "n3")
 		c.wantCount("", 1)
 	})
 }

@@ -2,6 +2,7 @@ package scenario_test
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"io"
 	"slices"
@@ -173,6 +174,12 @@ func TestSnapshotsAreStaggeredAndGrowWithTheState(t *testing.T) {
 	})
 }
 
+// jsonCodec can't encode an infinite number.
+type jsonCodec struct{}
+
+func (jsonCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
+func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+
 // A command can lead to a state that can't be encoded. If that stopped the members, it would stop
 // all of them at every start.
 func TestUnsavableStateKeepsRunning(t *testing.T) {
@@ -180,7 +187,8 @@ func TestUnsavableStateKeepsRunning(t *testing.T) {
 		ctx, cfg := t.Context(), mustertest.New(t, mustertest.Options{Founders: 1}).Config("n1")
 		cfg.SnapshotLogBytes = 1
 		type state struct{ Inverse float64 }
-		r, err := typed.Start(ctx, cfg, func(s *state, x float64, _ typed.Info) (bool, error) { s.Inverse = 1 / x; return true, nil }, nil)
+		invert := func(s *state, x float64, _ typed.Info) (bool, error) { s.Inverse = 1 / x; return true, nil }
+		r, err := typed.Start(ctx, cfg, invert, &typed.Options{Codec: jsonCodec{}})
 		if err != nil {
 			t.Fatal(err)
 		}

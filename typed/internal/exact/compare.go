@@ -64,12 +64,14 @@ func (r Rules) compare(t *typeInfo, a, b reflect.Value) (partial bool, err error
 	return c.partial, err
 }
 
+// ErrUnshared means that two references are equal only in the original. No hash shows that difference.
+var ErrUnshared = errors.New("the copy no longer shares this memory with another field; store a clone or a key")
+
 var (
-	errChanged  = errors.New("the copy has another value")
-	errLost     = errors.New("the value is lost")
-	errNil      = errors.New("the copy is nil instead of empty, or the reverse")
-	errUnshared = errors.New("the copy no longer shares this memory with another field; store a clone or a key")
-	errSampled  = errors.New("enough elements were compared")
+	errChanged = errors.New("the copy has another value")
+	errLost    = errors.New("the value is lost")
+	errNil     = errors.New("the copy is nil instead of empty, or the reverse")
+	errSampled = errors.New("enough elements were compared")
 )
 
 type comparer struct {
@@ -172,7 +174,7 @@ func (c *comparer) reference(t *typeInfo, a, b reflect.Value) error {
 // yet to be compared.
 func (c *comparer) enter(t *typeInfo, s span, copied uintptr) (bool, error) {
 	whole, mustShare := s, !c.hidden && c.Sample > 0
-	if r := c.Shared[s]; r != nil && !c.hidden {
+	if r := c.Shared[s]; r != nil && (!c.hidden || t.isRecord()) {
 		whole, mustShare = r.span, true
 	}
 	if !mustShare && !t.recursive {
@@ -184,7 +186,7 @@ func (c *comparer) enter(t *typeInfo, s span, copied uintptr) (bool, error) {
 	if mustShare {
 		start := copied - (s.start - whole.start)
 		if first, seen := c.copies[whole]; seen && first != start {
-			return false, errUnshared
+			return false, ErrUnshared
 		}
 		c.copies[whole] = start
 	}
@@ -200,7 +202,7 @@ func (c *comparer) sampleKeepsParts() error {
 	var last span // of the spans so far, the one that ends last
 	for _, s := range slices.SortedFunc(maps.Keys(c.copies), byStart) {
 		if s.start < last.end && c.copies[s]-s.start != c.copies[last]-last.start {
-			return errUnshared
+			return ErrUnshared
 		}
 		if s.end > last.end {
 			last = s
@@ -253,7 +255,7 @@ func (c *comparer) entries(t *typeInfo, a, b reflect.Value) error {
 		case t.key.kind == reflect.Pointer:
 			c.partial = true // the copy has other addresses
 		case c.Level > NoLoss:
-			return errors.New("a key of the map has changed")
+			return errors.New("the copy lacks a key of the map; use keys that are equal after decoding, such as times in UTC")
 		}
 		return nil
 	})

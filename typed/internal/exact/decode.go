@@ -48,6 +48,7 @@ type decoder struct {
 	input
 	strictness Strictness
 	depth      int
+	spare      int64           // unused bytes minus used bytes of the slices so far
 	patching   bool            // see patch.go
 	root       any             // the shared value with the number 0
 	shared     []reflect.Value // by number minus 1; invalid if the value was skipped
@@ -114,7 +115,7 @@ func (d *decoder) value(tag byte, t *typeInfo, v reflect.Value) error {
 		var err error
 		*v.Addr().Interface().(*time.Time), err = parseTime(d.bytes())
 		return err
-	case t.methods != nil || tag >= tagTime:
+	case t.methods != nil || tag >= tagTime && tag != tagSpare:
 		return d.withMethods(tag, t, v)
 	default:
 		return d.plain(tag, t, v)
@@ -167,10 +168,10 @@ func (d *decoder) part(t *typeInfo, v reflect.Value) error {
 	}
 	offset, length, capacity, total := d.uvarint(), d.uvarint(), d.uvarint(), uint64(whole.Len())
 	switch {
-	case offset >= total || capacity > total-offset || length > capacity:
+	case offset >= total || length > total-offset || length > capacity:
 		return errMalformed
 	case t.kind == reflect.Slice:
-		v.Set(whole.Slice3(int(offset), int(offset+length), int(offset+capacity)))
+		v.Set(whole.Slice3(int(offset), int(offset+length), int(offset+min(capacity, uint64(whole.Cap())-offset))))
 	case length == 1:
 		v.Set(whole.Index(int(offset)).Addr())
 	default:
@@ -181,6 +182,10 @@ func (d *decoder) part(t *typeInfo, v reflect.Value) error {
 
 // plain decodes a value without the methods of its type.
 func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
+	var spare uint64
+	if tag == tagSpare {
+		spare, tag = d.uvarint(), d.tag()
+	}
 	switch {
 	case tag == tagStruct && t.kind == reflect.Struct:
 		return d.fields(t, v)
@@ -196,11 +201,11 @@ func (d *decoder) plain(tag byte, t *typeInfo, v reflect.Value) error {
 		v.SetZero()
 	case tag == tagBytes && t.isBytes && t.kind == reflect.Slice:
 		data := d.bytes()
-		copied := make([]byte, len(data))
+		copied := make([]byte, len(data), d.capacity(t, len(data), spare))
 		copy(copied, data)
 		v.SetBytes(copied)
 	case (tag == tagList || tag == tagBytes) && (t.kind == reflect.Slice || t.kind == reflect.Array):
-		return d.elements(tag, t, v)
+		return d.elements(tag, t, v, spare)
 	case tag == tagMap && t.kind == reflect.Map:
 		return d.entries(t, v)
 	case tag == tagStruct && t.kind == reflect.Map, tag == tagMap && t.kind == reflect.Struct:
@@ -247,11 +252,25 @@ func setFloat(v reflect.Value, f float64) error {
 	return setInteger(v, uint64(f), false)
 }
 
-func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value) error {
+// maxSpare is by how many bytes the unused capacity of all slices may exceed their content. Slices that were cut from one
+// buffer each have the rest of it as their capacity, so there must be a limit.
+const maxSpare = 64 << 20
+
+// capacity returns the capacity for a slice of type t with n elements.
+func (d *decoder) capacity(t *typeInfo, n int, spare uint64) int {
+	size := max(1, int64(t.elem.typ.Size()))
+	if d.spare -= int64(n) * size; spare == 0 || spare > uint64((maxSpare-d.spare)/size) {
+		return n
+	}
+	d.spare += int64(spare) * size
+	return n + int(spare)
+}
+
+func (d *decoder) elements(tag byte, t *typeInfo, v reflect.Value, spare uint64) error {
 	n := d.length()
 	if t.kind == reflect.Slice {
 		if !d.keeps(v, n) {
-			v.Set(reflect.MakeSlice(t.typ, n, n))
+			v.Set(reflect.MakeSlice(t.typ, n, d.capacity(t, n, spare)))
 		}
 		d.bind(v)
 	} else if n > v.Len() {

@@ -2,7 +2,7 @@
 //
 // The encoding follows package json where programs rely on that: fields have their JSON names, types may gain
 // fields, and the methods with which a type encodes itself are called. Unlike JSON it keeps the difference between
-// nil and empty, all bytes of strings, all floats, time zones, and which pointers are equal. If a type's methods
+// nil and empty, all bytes of strings, all floats, time zones, capacities, and shared memory. If a type's methods
 // don't give a value back, that value is encoded by its fields instead. Decoding refuses data that has no place in
 // the target.
 //
@@ -38,6 +38,7 @@ const (
 	tagReference // the number of such a value
 	tagPart      // a slice or a pointer within a shared slice: that slice, an offset, a length and a capacity
 	tagPatched   // a value from a method, and the same value without methods; see patch.go
+	tagSpare     // the unused capacity of a slice, and the slice
 )
 
 // maxDepth limits the nesting of values, so that a long linked list gives an error instead of a stack overflow.

@@ -165,7 +165,8 @@ func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 	offset, total := int((v.Pointer()-r.start)/size), int((r.end-r.start)/size)
 	e.buf = append(e.buf, tagPart)
 	if !e.refer(r.span) {
-		whole := reflect.SliceAt(t.elem.typ, unsafe.Add(v.UnsafePointer(), -offset*int(size)), total)
+		start := unsafe.Add(v.UnsafePointer(), -offset*int(size))
+		whole := reflect.SliceAt(t.elem.typ, start, int((r.limit-r.start)/size)).Slice(0, total)
 		e.depth++
 		if err := e.plain(infoOf(whole.Type()), whole); err != nil {
 			return err
@@ -174,7 +175,7 @@ func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 	}
 	length, capacity := 1, 1
 	if t.kind == reflect.Slice {
-		length, capacity = v.Len(), min(v.Cap(), total-offset)
+		length, capacity = v.Len(), v.Cap()
 	}
 	for _, n := range [...]int{offset, length, capacity} {
 		e.buf = binary.AppendUvarint(e.buf, uint64(n))
@@ -184,6 +185,10 @@ func (e *encoder) part(r *region, t *typeInfo, v reflect.Value) error {
 
 // plain encodes v without the methods of its type.
 func (e *encoder) plain(t *typeInfo, v reflect.Value) error {
+	if t.kind == reflect.Slice && e.w != nil && v.Cap() > v.Len() {
+		// The capacity decides whether an append moves the elements away from the pointers to them.
+		e.number(tagSpare, uint64(v.Cap()-v.Len()))
+	}
 	switch {
 	case t.kind == reflect.Struct:
 		return e.fields(t, v)

@@ -266,3 +266,43 @@ func TestCycleInAResultCostsLittle(t *testing.T) {
 		t.Errorf("got %d bytes, %t", len(data), ok)
 	}
 }
+
+func TestAppendAfterDecodingKeepsPointersValid(t *testing.T) {
+	table := make([]int, 1, 256)
+	got := roundTrip(t, &struct {
+		First        *int
+		Table, Empty []int
+	}{&table[0], table, make([]int, 0, 3)})
+	if grown := append(got.Table, 1); &grown[0] != got.First || cap(got.Empty) != 3 {
+		t.Errorf("the capacities are %d and %d", cap(got.Table), cap(got.Empty))
+	}
+
+	buffer, pieces, total := make([]byte, 1<<20), [][]byte{}, 0
+	for i := range 1000 {
+		pieces = append(pieces, buffer[i:i+1])
+	}
+	for _, piece := range *roundTrip(t, &pieces) {
+		total += cap(piece)
+	}
+	if total > 2*maxSpare {
+		t.Errorf("the pieces of one buffer take %d bytes", total)
+	}
+}
+
+type registry struct{ byName map[string]*Meta }
+
+func (r *registry) MarshalJSON() ([]byte, error)    { return json.Marshal(r.byName) }
+func (r *registry) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &r.byName) }
+
+func TestSharingThatAMethodLosesIsADifference(t *testing.T) {
+	var state, decoded struct {
+		First *Meta
+		All   registry
+	}
+	state.First = &Meta{1}
+	state.All.byName = map[string]*Meta{"a": state.First}
+	wantError(t, Unmarshal(encoded(t, &state), &decoded, Strict), "")
+	shared, _ := FindShared(&state)
+	_, err := Rules{Level: Equivalent, Shared: shared}.Compare(&state, &decoded)
+	wantError(t, err, "All.byName[]: the copy no longer shares")
+}

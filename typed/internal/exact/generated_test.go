@@ -142,7 +142,7 @@ func (g generator) fill(v reflect.Value) {
 		}
 	default:
 		if n := g.IntN(3); t.Kind() == reflect.Slice {
-			v.Set(reflect.MakeSlice(t, n, n))
+			v.Set(reflect.MakeSlice(t, n, n+g.IntN(2)))
 		}
 		for i := range v.Len() {
 			v.Index(i).Set(g.value(t.Elem()))
@@ -230,7 +230,7 @@ func FuzzDecode(f *testing.F) {
 		g := generator{rand.New(rand.NewPCG(uint64(seed), 1))}
 		data := encoded(f, g.value(typeOf(seed)).Addr().Interface())
 		f.Add(seed+1, bytes.Clone(data))
-		data[g.IntN(len(data))] = byte(g.IntN(tagPatched + 2))
+		data[g.IntN(len(data))] = byte(g.IntN(tagSpare + 2))
 		f.Add(seed, data)
 	}
 	f.Fuzz(func(t *testing.T, seed uint8, data []byte) {

@@ -35,6 +35,7 @@ func rootSpan(value any) span {
 // region is memory to which a value has more than one reference.
 type region struct {
 	span
+	limit    uintptr   // the end of the largest capacity
 	first    *typeInfo // the type of one reference
 	hasParts bool      // the references differ, and each covers some elements of one array
 }
@@ -57,31 +58,45 @@ func (shared Shared) within(t *typeInfo, v reflect.Value) bool {
 		return false
 	}
 	own, _ := spanOf(t, v)
-	return eachReference(v.Addr().Interface(), func(_ *typeInfo, s span) error {
+	return eachReference(v.Addr().Interface(), func(_ *typeInfo, _ reflect.Value, s span) error {
 		if s != own && shared[s] != nil {
-			return errUnshared
+			return ErrUnshared
 		}
 		return nil
 	}) != nil
 }
 
-func eachReference(value any, f func(*typeInfo, span) error) error {
-	w := walker{referencesOnly: true, visit: func(_ *field, t *typeInfo, v reflect.Value) error {
-		if s, ok := spanOf(t, v); ok {
-			return f(t, s)
+// eachReference calls f for the references in a value. In unexported fields it takes only maps and pointers to
+// structs with exported fields. Other memory there belongs to types such as decimals, which share it and never change it.
+func eachReference(value any, f func(*typeInfo, reflect.Value, span) error) error {
+	w := walker{referencesOnly: true}
+	w.visit = func(_ *field, t *typeInfo, v reflect.Value) error {
+		if s, ok := spanOf(t, v); ok && (!w.hidden || t.isRecord()) {
+			return f(t, v, s)
 		}
 		return nil
-	}}
+	}
 	return w.walk(value)
+}
+
+// isRecord reports whether t is a map, or a pointer to a struct with exported fields.
+func (t *typeInfo) isRecord() bool {
+	return t.kind == reflect.Map || t.kind == reflect.Pointer && len(t.elem.encoded) > 0
+}
+
+// mayShare reports whether FindShared looks into the field f of t. It leaves out the same unexported fields as a
+// comparison does.
+func (t *typeInfo) mayShare(f *field) bool {
+	return !f.hidden || !f.linked && t.equal == nil && t.comparison == nil
 }
 
 var errOverlap = errors.New("a pointer or slice refers to a field of another value, which a snapshot can't keep; store a copy or a key")
 
-// FindShared finds the pointers, slices and maps in the exported fields of a value that share memory. It returns
+// FindShared finds the pointers, slices and maps of a value that share memory. It returns
 // an error if their element types differ, as with pointers to a struct and to one of its fields.
 func FindShared(value any) (Shared, error) {
 	spans := []span{rootSpan(value)}
-	if err := eachReference(value, func(_ *typeInfo, s span) error { spans = append(spans, s); return nil }); err != nil {
+	if err := eachReference(value, func(_ *typeInfo, _ reflect.Value, s span) error { spans = append(spans, s); return nil }); err != nil {
 		return nil, err
 	}
 	slices.SortFunc(spans, byStart)
@@ -92,7 +107,7 @@ func FindShared(value any) (Shared, error) {
 			whole.end = max(whole.end, spans[n].end)
 		}
 		if n > 1 {
-			r := &region{span: whole}
+			r := &region{span: whole, limit: whole.end}
 			for _, s := range spans[:n] {
 				shared[s] = r
 			}
@@ -105,10 +120,13 @@ func FindShared(value any) (Shared, error) {
 	if r := shared[rootSpan(value)]; r != nil {
 		r.first = infoOf(reflect.TypeOf(value))
 	}
-	err := eachReference(value, func(t *typeInfo, s span) error {
+	err := eachReference(value, func(t *typeInfo, v reflect.Value, s span) error {
 		if r := shared[s]; r != nil {
 			if r.first = cmp.Or(r.first, t); r.first.elem.typ != t.elem.typ {
 				return errOverlap
+			}
+			if t.kind == reflect.Slice {
+				r.limit = max(r.limit, s.start+uintptr(v.Cap())*t.elem.typ.Size())
 			}
 			r.hasParts = r.hasParts || s != r.span || t.kind != r.first.kind
 		}
@@ -124,8 +142,9 @@ func FindShared(value any) (Shared, error) {
 type walker struct {
 	// visit gets each part, and the field if the part is one. An error ends the walk.
 	visit          func(*field, *typeInfo, reflect.Value) error
-	referencesOnly bool // leave out the parts that hold no pointer, slice or map
+	referencesOnly bool // visit the parts that may share memory instead
 
+	hidden  bool // within an unexported field
 	entered map[span]bool
 	depth   int
 }
@@ -173,10 +192,13 @@ func (w *walker) value(f *field, t *typeInfo, v reflect.Value) error {
 			}
 		}
 	case reflect.Struct:
+		hidden := w.hidden
+		defer func() { w.hidden = hidden }()
 		for _, f := range t.declared {
-			if f.hidden {
+			if f.hidden && !(w.referencesOnly && t.mayShare(f)) {
 				continue
 			}
+			w.hidden = hidden || f.hidden
 			if err := w.value(f, f.typeInfo, f.of(v)); err != nil {
 				return inField(f.name, err)
 			}

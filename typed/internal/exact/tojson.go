@@ -112,6 +112,8 @@ func (c *jsonConverter) value(tag byte, t *typeInfo) error {
 		c.shared = append(c.shared, reflect.Value{})
 	case tagPointer:
 		c.hasData = true // a pointer to an empty struct often selects the kind of a command
+	case tagSpare:
+		c.uvarint()
 	case tagPlain:
 	default:
 		return errMalformed

@@ -62,7 +62,7 @@ type typeInfo struct {
 	isBytes    bool // a slice or an array of plain bytes
 	opaque     bool // it has a field that is not encoded, or a kind that can't be
 	complete   bool // a value can be encoded without the methods of this type
-	references bool // a value may hold pointers, slices or maps in its exported fields
+	references bool // a value may hold pointers, slices or maps that FindShared looks at
 	recursive  bool // a value may refer to another value of this type
 	linked     bool // it contains a recursive type or an unsafe pointer, as trees and hash tables do
 }
@@ -133,12 +133,12 @@ func infoOf(typ reflect.Type) *typeInfo {
 	for _, t := range graph {
 		plain := func(p *typeInfo) bool { return p.methods == nil }
 		t.complete = !t.opaque && !t.reaches(plain, func(p *typeInfo) bool { return p.opaque && plain(p) })
-		t.references = t.hasReferences()
 		t.linked = t.reaches(always, func(p *typeInfo) bool {
 			return p.kind == reflect.UnsafePointer || p.recursive && p.reaches(always, func(q *typeInfo) bool { return q == p })
 		})
 	}
 	for _, t := range graph {
+		t.references = t.hasReferences()
 		// For the key of a map, package json calls methods only if the type has UnmarshalText.
 		if t.key != nil && t.key.kind != reflect.Struct && !Implements[encoding.TextUnmarshaler](t.key.typ) {
 			t.key = new(*t.key)
@@ -244,7 +244,7 @@ func (t *typeInfo) isReference() bool {
 
 func (t *typeInfo) hasReferences() bool {
 	return t.isReference() || t.kind == reflect.Array && t.elem.hasReferences() ||
-		slices.ContainsFunc(t.declared, func(f *field) bool { return !f.hidden && f.hasReferences() })
+		slices.ContainsFunc(t.declared, func(f *field) bool { return t.mayShare(f) && f.hasReferences() })
 }
 
 // eachEntry calls f with addressable copies of each key and value of the map v, until f returns an error.
