@@ -65,7 +65,7 @@ var systems = map[string]system{
 	"dragonboat-tan":    {start: startDragonboatTan, peer: true},
 	"muster":            {start: startMusterCapturing},
 	"muster-no-capture": {start: startMusterNoCapture},
-	"typed":        {start: startTypedDefault},
+	"typed":             {start: startTypedDefault},
 	"typed-binary":      {start: startTypedBinary},
 }
 
