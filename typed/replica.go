@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -202,7 +203,8 @@ func (r *Replica[S, C, R]) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := r.machine.reports.await(ctx, node, r.machine.reports.lastUnreported()); err != nil {
+	reports := &r.machine.reports
+	if err := reports.await(ctx, node, reports.lastUnreported()); err != nil && !errors.Is(err, errNoReport) {
 		return err // older members may still dismiss that command
 	}
 	r.caughtUp.Store(true)

@@ -2,6 +2,7 @@ package typed
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -133,10 +134,22 @@ func (r *reports) want(seq uint64) <-chan struct{} {
 	return r.wanted[seq]
 }
 
-// await calls want, and waits for the report.
+var errNoReport = errors.New("a snapshot has replaced the command before older members had learned its outcome")
+
+// await calls want, and waits for the report. It returns errNoReport if the member forgets the command meanwhile,
+// because a snapshot of an older member may hide a dismissal.
 func (r *reports) await(ctx context.Context, node *muster.Node, seq uint64) error {
-	if done := r.want(seq); done != nil {
-		return receive(ctx, node, done)
+	done := r.want(seq)
+	if done == nil {
+		return nil
+	}
+	if err := receive(ctx, node, done); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if seq <= r.after {
+		return errNoReport
 	}
 	return nil
 }

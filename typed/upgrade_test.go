@@ -251,6 +251,15 @@ func TestUnreportedCommandsOfALostMemberAreDismissed(t *testing.T) {
 	})
 }
 
+// The snapshot may come from a member that has dismissed the command.
+func TestSnapshotDoesNotCountAsAReport(t *testing.T) {
+	withLedgers(t, func(c *ledgerCluster) {
+		var r reports
+		time.AfterFunc(time.Second, func() { r.load(1, nil) })
+		wantError(t, r.await(c.ctx, c.on("n1").Node(), 1), errNoReport, "")
+	})
+}
+
 func TestBadCommandsDuringUpgradesAndCrashes(t *testing.T) {
 	for seed := range depth.Pick[uint64](2, 50) {
 		withLedgers(t, func(c *ledgerCluster) {
