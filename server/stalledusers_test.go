@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -138,6 +139,7 @@ func TestStalledMemberKnowsThatAuthenticationIsEnabled(t *testing.T) {
 		h := lt.Followers()[0]
 		defer lt.stall(h)()
 		lt.enableAuth()
+		synctest.Wait() // the leader may respond before this follower has received the commit index
 		if readLocally(lt.t.Context(), h.Conn()) == nil {
 			lt.t.Error("a caller without a user has read a key")
 		}
