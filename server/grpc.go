@@ -59,7 +59,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		counting = append(counting, grpc.ChainUnaryInterceptor(s.countCustomCall))
 	}
 	checks := slices.Concat(s.audit.Around(slices.Concat(s.gate.Options(), s.redirect.options(), s.api.Options())), s.gate.ConfirmOptions())
-	g := grpc.NewServer(slices.Concat(traces, s.metrics.Calls.Options(), listener.TrackCalls(), checks, counting, []grpc.ServerOption{
+	renewals := []grpc.ServerOption{grpc.ChainStreamInterceptor(refuseAfterFirstRenewal)}
+	g := grpc.NewServer(slices.Concat(renewals, traces, s.metrics.Calls.Options(), listener.TrackCalls(), checks, counting, []grpc.ServerOption{
 		grpc.Creds(listener.Credentials()),
 		grpc.MaxConcurrentStreams(cfg.MaxConcurrentStreams),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{

@@ -193,6 +193,31 @@ func TestSlowJoinFailsNoRequest(t *testing.T) {
 	})
 }
 
+// KeepAliveOnce of etcd's client tries another member only if Send succeeds, and Recv returns the refusal.
+func TestKeepAliveStreamIsRefusedAfterItsFirstRequest(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		h := c.Found(3, nil)[0]
+		c.Net.Partition([]string{h.Name, servertest.ClientHost})
+		time.Sleep(10 * time.Second)
+		for _, sends := range []bool{true, false} {
+			ctx, cancel := context.WithTimeout(requireLeader(t.Context()), time.Second)
+			defer cancel()
+			stream, err := pb.NewLeaseClient(h.Conn()).LeaseKeepAlive(ctx)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if time.Sleep(10 * time.Millisecond); sends {
+				if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}); err != nil {
+					t.Errorf("Send: %v", err)
+				}
+			}
+			if _, err := stream.Recv(); status.Code(err) != codes.Unavailable {
+				t.Errorf("with a request: %v; the stream ends with %v", sends, err)
+			}
+		}
+	})
+}
+
 // No other member would be faster, so the requests must wait.
 func TestNobodyIsSentAwayWhileAllMembersAreSlow(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
