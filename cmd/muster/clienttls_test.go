@@ -1,12 +1,15 @@
 package main
 
 import (
+	"crypto/tls"
+	"io"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
+	"github.com/musterhq/muster/internal/address"
 	"github.com/musterhq/muster/internal/testkit/bubble"
 	"github.com/musterhq/muster/internal/testkit/testcert"
 )
@@ -46,6 +49,39 @@ func TestCommandsOverTLS(t *testing.T) {
 		}
 		if code, _, stderr := runCommand(t, nil, "get", "a", "--endpoint", "https://"+client, "--insecure-skip-tls-verify", "--cert", app.Cert, "--key", app.Key); code != exit.OK {
 			t.Errorf("without a look at the certificate: exit %d, %s", code, stderr)
+		}
+	})
+}
+
+// In TLS 1.3 the client's handshake ends before the server checks the certificate. A client whose write fails doesn't
+// read the alert.
+func TestRefusedClientCanWriteAndThenReadTheAlert(t *testing.T) {
+	t.Parallel()
+	bubble.Loopback(t, func(t testing.TB) {
+		ca := testcert.New(t, "ca")
+		own, client := ca.Issue("n1", -time.Hour, time.Hour), nobody(t)
+		startServe(t, client, "--name", "n1", "--single", "--data-dir", filepath.Join(t.TempDir(), "d"), "--peer-listen", nobody(t),
+			"--tls-cert", own.Cert, "--tls-key", own.Key, "--tls-ca", ca.File, "--tls-client-auth")
+		awaitOutput(t, "written", "put", "a", "b", "--endpoint", client, "--cacert", ca.File, "--cert", own.Cert, "--key", own.Key)
+		plain, err := address.NetworkOf(t.Context()).Dial(t.Context(), "tcp", client)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer plain.Close()
+		conn := tls.Client(plain, &tls.Config{InsecureSkipVerify: true})
+		if err := conn.HandshakeContext(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		if _, err := io.WriteString(conn, "GET /health HTTP/1.0\r\n\r\n"); err != nil {
+			t.Errorf("write: %v", err)
+		}
+		if _, err := io.ReadAll(conn); err == nil || !strings.Contains(err.Error(), "certificate required") {
+			t.Errorf("read: %v", err)
+		}
+		plain.SetReadDeadline(time.Now().Add(time.Second))
+		if _, err := io.ReadAll(plain); err != nil {
+			t.Errorf("the server has not closed the connection: %v", err)
 		}
 	})
 }

@@ -114,10 +114,13 @@ func (s *Splitter) sniff(ctx context.Context, c net.Conn) {
 		c = optional.decide()
 	}
 	out, to, err := s.identify(c)
+	if err != nil && ctx.Err() == nil {
+		s.errors.handshakeFailed(c, err)
+		awaitAlertRead(c)
+	}
 	switch {
 	case !keep():
 	case err != nil:
-		s.errors.handshakeFailed(c, err)
 		c.Close()
 	default:
 		to.add(out)

@@ -2,8 +2,10 @@ package listener
 
 import (
 	"crypto/tls"
+	"io"
 	"net"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -62,6 +64,28 @@ func offersHTTP1(c net.Conn) bool {
 	}
 	o, ok := t.NetConn().(*offeringConn)
 	return ok && o.http1
+}
+
+// Limits of awaitAlertRead.
+const (
+	alertTimeout      = 500 * time.Millisecond
+	maxDiscardedBytes = 4 << 20
+)
+
+// awaitAlertRead gives the client of a refused handshake the time to read the alert, and returns when that client
+// closes the connection. In TLS 1.3, a client sends its request before it learns that its certificate was refused. If
+// the connection were closed at once, that write could fail, and the client would report "broken pipe" as the cause.
+func awaitAlertRead(c net.Conn) {
+	t, ok := c.(*tls.Conn)
+	if !ok {
+		return
+	}
+	if state := t.ConnectionState(); state.HandshakeComplete || state.Version < tls.VersionTLS13 {
+		return
+	}
+	if t.SetReadDeadline(time.Now().Add(alertTimeout)) == nil {
+		_, _ = io.CopyN(io.Discard, t.NetConn(), maxDiscardedBytes) // the caller closes the connection in any case
+	}
 }
 
 // configError is an error in this server's own TLS configuration, not the client's.
