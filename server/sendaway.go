@@ -22,6 +22,8 @@ import (
 // Closing the connections would move the clients too, but would also lock out the operator.
 var notSent = status.Error(codes.Unavailable, "there is no connection available")
 
+var errJoining = errors.New("it has not received the cluster's data yet")
+
 // whyTrailer is the trailer in which a client that gets notSent finds the cause.
 const whyTrailer = "muster-why-bin"
 
@@ -95,11 +97,11 @@ func (r *redirect) holdWhileCatchingUp(ctx context.Context) {
 
 // isJoining reports whether the cluster exists, but this node has not received its data yet.
 func (r *redirect) isJoining() bool {
-	g := r.s.node.Glance()
-	if g.ClusterID.IsZero() {
-		return r.clusterExists()
+	if r.s.node.Glance().ClusterID.IsZero() && r.clusterExists() {
+		return true
 	}
-	return g.Applied == 0 && g.Leader != g.Self
+	g := r.s.node.Glance() // again, because clusterExists is also false if the node has just become a member
+	return !g.ClusterID.IsZero() && g.Applied == 0 && g.Leader != g.Self
 }
 
 // awaitVerdict gives a member whose disk is full, or about to fill up, the time to find another member that serves.
@@ -127,7 +129,7 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		return cannotServe(v.cause)
 	}
 	if rule == route.KeepWithData && r.isJoining() { // a lease could expire before there is a verdict
-		return cannotServe(errors.New("it has not received the cluster's data yet"))
+		return cannotServe(errJoining)
 	}
 	if !info.IsClientStream {
 		return next(srv, stream)
@@ -140,6 +142,10 @@ func (r *redirect) stream(srv any, stream grpc.ServerStream, info *grpc.StreamSe
 		}
 	})()
 	err := next(srv, streamWithContext{stream, ctx})
+	// The join may have begun while the stream waited. etcd's client would not retry a renewal after a timeout.
+	if rule == route.KeepWithData && status.Code(err) == codes.Unavailable && r.isJoining() {
+		return cannotServe(errJoining)
+	}
 	if ctx.Err() == nil || stream.Context().Err() != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -193,7 +194,31 @@ func TestSlowJoinFailsNoRequest(t *testing.T) {
 	})
 }
 
-// KeepAliveOnce of etcd's client tries another member only if Send succeeds, and Recv returns the refusal.
+// KeepAliveOnce of etcd's client doesn't retry after one of etcd's own errors, such as its timeout.
+func TestRenewalFromBeforeSlowJoinIsSentAway(t *testing.T) {
+	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
+		hosts := c.Found(3, func(h *servertest.Host) { h.Config.Node.SnapshotSendBytesPerSecond = 10_000 })
+		if err := putRandom(t.Context(), etcdClientOf(t, c, hosts...), "large", 1<<20); err != nil {
+			t.Fatal(err)
+		}
+		joiner := c.Add()
+		joiner.Config.RequestTimeout = 100 * time.Millisecond // it passes before the joiner knows that it lags
+		c.Net.Partition([]string{joiner.Name, servertest.ClientHost})
+		if err := joiner.Start(); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(10*time.Millisecond, c.Net.Heal)
+		stream, err := pb.NewLeaseClient(joiner.Conn()).LeaseKeepAlive(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := renewOn(stream, 1); status.Code(rpctypes.Error(err)) != codes.Unavailable {
+			t.Errorf("the stream ends with %v", err)
+		}
+	})
+}
+
+// KeepAliveOnce of etcd's client sees a refusal only if Send succeeds.
 func TestKeepAliveStreamIsRefusedAfterItsFirstRequest(t *testing.T) {
 	servertest.Run(t, func(t *testing.T, c *servertest.Cluster) {
 		h := c.Found(3, nil)[0]
