@@ -182,7 +182,7 @@ func TestWebSocketMessageLimits(t *testing.T) {
 		t.Errorf("a message of nearly the limit: %.100s", got)
 	}
 	c.say(`{"create_request":{"key":"` + strings.Repeat("A", echoLimit) + `"}}`)
-	c.hears("1007")
+	c.hears("1009")
 	c = opened(t, "ws://"+addr+"/v3/watch")
 	long := strings.Repeat(`{"create_request":{"key":"`+strings.Repeat("A", 1<<10)+`"}}`, 50)
 	go c.Write(t.Context(), websocket.MessageText, []byte(long+strings.Repeat(" ", echoLimit+1-len(long))))

@@ -43,9 +43,16 @@ type limitedReader struct {
 // Read implements io.Reader.
 func (r *limitedReader) Read(b []byte) (int, error) {
 	if r.read >= r.limit {
-		return 0, fmt.Errorf("the request is longer than %d bytes: see --max-request-bytes", r.limit)
+		return 0, tooLongError{r.limit}
 	}
 	n, err := r.from.Read(b[:min(int64(len(b)), r.limit-r.read)])
 	r.read += int64(n)
 	return n, err
+}
+
+// tooLongError reports that a request has more than limit bytes.
+type tooLongError struct{ limit int64 }
+
+func (e tooLongError) Error() string {
+	return fmt.Sprintf("the request is longer than %d bytes: see --max-request-bytes", e.limit)
 }

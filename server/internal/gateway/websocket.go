@@ -3,6 +3,7 @@ package gateway
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
@@ -108,8 +109,11 @@ func (g *Gateway) addSocket() bool {
 func (g *Gateway) closeReason(invalid *error) (websocket.StatusCode, string) {
 	if invalid != nil {
 		const maxBytes = 123 // RFC 6455, section 5.5
-		reason := (*invalid).Error()
-		return websocket.StatusInvalidFramePayloadData, strings.ToValidUTF8(reason[:min(len(reason), maxBytes)], "")
+		code, reason := websocket.StatusInvalidFramePayloadData, (*invalid).Error()
+		if errors.As(*invalid, new(tooLongError)) {
+			code = websocket.StatusMessageTooBig // the library sends this code too, if it reaches the limit first
+		}
+		return code, strings.ToValidUTF8(reason[:min(len(reason), maxBytes)], "")
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
