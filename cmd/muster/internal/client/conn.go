@@ -29,13 +29,15 @@ const (
 )
 
 // Conn sends requests of etcd's API to the cluster. It connects and logs in at the first request, and
-// turns to another member if its member fails. It repeats reads, and writes that were refused, but never
-// a write whose outcome is unknown. Its errors are ready to be shown, and carry their exit code.
+// turns to another member if its member fails. It repeats reads, and writes that were refused, but by default
+// no write whose outcome is unknown. Its errors are ready to be shown, and carry their exit code.
 //
 // Pass it to the constructors of package etcdserverpb. A Conn serves one request at a time.
 type Conn struct {
 	// Warn is called with the reason while Watch or KeepAlive finds no member. It may be nil.
 	Warn func(error)
+	// RepeatWrites says that no write does harm if it is applied twice, or late. Writes are then repeated like reads.
+	RepeatWrites bool
 
 	client    *Client
 	endpoints []string // an endpoint that has failed is moved to the end
@@ -61,7 +63,7 @@ func (c *Conn) Close() {
 func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	ctx, cancel := c.client.Timeout(requireLeader(ctx, req))
 	defer cancel()
-	write := !onlyReads(req)
+	write := !c.RepeatWrites && !onlyReads(req)
 	return c.retry(ctx, write, func(ctx context.Context) error {
 		var sentTo peer.Peer
 		err := c.member.Invoke(ctx, method, req, reply, append(slices.Clip(opts), grpc.Peer(&sentTo))...)

@@ -56,6 +56,8 @@ type Lock struct {
 // has stopped renewing it. The methods of the lock also receive from signals.
 func Acquire(ctx context.Context, c *client.Client, name string, ttl int64, signals <-chan os.Signal) (*Lock, error) {
 	l := &Lock{client: c, conn: c.Conn(), signals: signals}
+	// A second grant leaves an unused lease, which expires. A second enqueue or revocation changes nothing.
+	l.conn.RepeatWrites = true
 	l.held, l.lose = context.WithCancelCause(ctx)
 	waiting, interrupt := context.WithCancelCause(l.held)
 	defer interrupt(nil)
@@ -74,7 +76,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, ttl int64, sign
 			l.lose(err) // so that Release doesn't wait for the cluster again
 		}
 		_ = l.Release() // if that fails, the lease expires by itself
-		return nil, client.Cause(err)
+		return nil, err
 	}
 	l.inBackground(func(conn *client.Conn) error {
 		if err := awaitDelete(l.held, conn, l.Key, l.Header.GetRevision()); err != nil {
@@ -101,12 +103,12 @@ func (l *Lock) acquire(ctx context.Context, name string, ttl int64) error {
 		})
 	})
 	prefix, key := []byte(name+"/"), fmt.Appendf(nil, "%s/%x", name, l.lease)
-	put, err := pb.NewKVClient(l.conn).Put(ctx, &pb.PutRequest{Key: key, Lease: l.lease})
+	created, err := l.enqueue(ctx, key)
 	if err != nil {
 		return err
 	}
 	for l.Key == nil {
-		err := l.awaitTurn(ctx, prefix, key, put.GetHeader().GetRevision())
+		err := l.awaitTurn(ctx, prefix, key, created)
 		if err != nil && (!client.Temporary(err) || wait.Sleep(ctx, retryInterval) != nil) {
 			return err
 		}
@@ -120,12 +122,27 @@ func (l *Lock) acquire(ctx context.Context, name string, ttl int64) error {
 	return nil
 }
 
+// enqueue creates this client's key unless it exists, and returns the revision at which the key was created.
+func (l *Lock) enqueue(ctx context.Context, key []byte) (int64, error) {
+	put := &pb.PutRequest{Key: key, Lease: l.lease}
+	resp, err := pb.NewKVClient(l.conn).Txn(ctx, &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: key, Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{}}},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}},
+		Failure: []*pb.RequestOp{read(&pb.RangeRequest{Key: key})},
+	})
+	if err != nil || resp.GetSucceeded() {
+		return resp.GetHeader().GetRevision(), err
+	}
+	return resp.GetResponses()[0].GetResponseRange().GetKvs()[0].GetCreateRevision(), nil
+}
+
+func read(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
 // awaitTurn sets l.Key if no key with the prefix is older than key, which has the revision created.
 // Otherwise it waits until the next older key is deleted.
 func (l *Lock) awaitTurn(ctx context.Context, prefix, key []byte, created int64) error {
-	read := func(r *pb.RangeRequest) *pb.RequestOp {
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
-	}
 	resp, err := pb.NewKVClient(l.conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		read(&pb.RangeRequest{Key: key}),
 		read(&pb.RangeRequest{
@@ -193,17 +210,9 @@ func (l *Lock) Release() error {
 	if l.lease == 0 || unreachable {
 		return nil
 	}
-	ctx, cancel := l.client.Timeout(context.Background())
-	defer cancel()
-	// The member may have failed while the connection was idle. Unlike the revocation, a read can be
-	// retried, so send one first to find a member that works.
-	leases := pb.NewLeaseClient(l.conn)
-	if resp, err := leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: l.lease}); err != nil || resp.GetTTL() < 0 {
-		return err
-	}
-	_, err := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: l.lease})
+	_, err := pb.NewLeaseClient(l.conn).LeaseRevoke(context.Background(), &pb.LeaseRevokeRequest{ID: l.lease})
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 		return nil
 	}
-	return client.Cause(err)
+	return err
 }
