@@ -65,8 +65,8 @@ func answerOnce(t *testing.T, m *Memory, config *tls.Config) <-chan int64 {
 	}
 	read := make(chan int64, 1)
 	go func() {
-		defer l.Close()
 		raw, _ := l.Accept()
+		l.Close() // before the result is sent: the caller may listen again then
 		defer raw.Close()
 		n, _ := io.Copy(io.Discard, tls.Server(raw, config))
 		read <- n
