@@ -180,7 +180,8 @@ func Start(cfg Config) (*Node, error) {
 		a.Capture = n.captureCheckpoint
 	}
 	n.recordIndexes(a)
-	n.discover() // before the transport starts: requests of peers read n.sources
+	n.waitWhenFull() // before any goroutine writes: a full disk would stop the node
+	n.discover()     // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
 	n.spawn(n.loop)
 	n.spawn(n.appender)
@@ -200,7 +201,6 @@ func Start(cfg Config) (*Node, error) {
 		n.spawn(n.recordPeerMode)
 	}
 	n.spawn(n.watchDisk)
-	n.waitWhenFull()
 	n.watchDamage()
 	go n.runOwned(n.end)
 	return n, nil
