@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 
@@ -19,7 +20,7 @@ func TestProfiles(t *testing.T) {
 	s, log := single(t, func(c *Config) { c.HTTP.Profiles, c.HTTP.CORS = true, []string{"*"} })
 	for path, says := range map[string]string{
 		"": "full goroutine stack dump", "goroutine?debug=1": "goroutine profile:", "heap?debug=1": "heap profile:",
-		"mutex?debug=1": "sampling period=5", "cmdline": "server.test", "symbol": "num_symbols",
+		"mutex?debug=1": "sampling period=5", "cmdline": os.Args[0], "symbol": "num_symbols",
 	} {
 		req, err := http.NewRequest("GET", "http://"+s.ClientAddr()+"/debug/pprof/"+path, nil)
 		if err != nil {

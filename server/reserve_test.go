@@ -83,11 +83,17 @@ func checkOutOfSpace(t *testing.T, client *clientv3.Client, hosts []*servertest.
 	if err != nil || len(alarms.Alarms) == 0 || alarms.Alarms[0].Alarm != pb.AlarmType_NOSPACE {
 		t.Fatalf("the alarms are %v, %v; want NOSPACE", alarms, err)
 	}
-	if _, err := hosts[0].Get(t.Context(), "/readyz"); err != nil { // the operator may use a load balancer
-		t.Error(err)
-	}
 	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], event.CodeAlarmNoSpace) {
 		t.Errorf("/health returns %v, and why says %v", err, hosts[0].Server().Why())
+	}
+	// The operator may use a load balancer. A member whose disk has filled first sends its clients away until its
+	// next check shows that the others have no room either.
+	err = eventually.Within(2*time.Second, func() error {
+		_, err := hosts[0].Get(t.Context(), "/readyz")
+		return err
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }
 
