@@ -83,17 +83,11 @@ func checkOutOfSpace(t *testing.T, client *clientv3.Client, hosts []*servertest.
 	if err != nil || len(alarms.Alarms) == 0 || alarms.Alarms[0].Alarm != pb.AlarmType_NOSPACE {
 		t.Fatalf("the alarms are %v, %v; want NOSPACE", alarms, err)
 	}
+	if _, err := hosts[0].Get(t.Context(), "/readyz"); err != nil { // the operator may use a load balancer
+		t.Error(err)
+	}
 	if _, err := hosts[0].Get(t.Context(), "/health"); err == nil || !hasReason(hosts[0], event.CodeAlarmNoSpace) {
 		t.Errorf("/health returns %v, and why says %v", err, hosts[0].Server().Why())
-	}
-	// The operator may use a load balancer. A member whose disk has filled first sends its clients away until its
-	// next check shows that the others have no room either.
-	err = eventually.Within(2*time.Second, func() error {
-		_, err := hosts[0].Get(t.Context(), "/readyz")
-		return err
-	})
-	if err != nil {
-		t.Error(err)
 	}
 }
 
@@ -168,6 +162,12 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 				client := etcdClientOf(t, c, hosts...)
 				for round := range 2 {
 					accepted := putUntilRefused(t, client, tc.writers, tc.value)
+					// The first refusal may not last: the alarm ends if a snapshot gives two members room again. And
+					// each member learns only at its next check that the others have no room either.
+					for more := accepted; tc.members > 1 && more > 0 && !t.Failed(); accepted += more {
+						time.Sleep(2 * time.Second)
+						more = putUntilRefused(t, client, tc.writers, tc.value)
+					}
 					t.Logf("%d bytes were accepted", accepted)
 					if tc.inodes == 0 && round == 0 && accepted < size/5 {
 						t.Errorf("only %d bytes were accepted on a disk of %d", accepted, size)

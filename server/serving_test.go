@@ -301,6 +301,7 @@ func TestHealthCheckReportsAnObstacleThatAroseDuringIt(t *testing.T) {
 					t.Error(err)
 				}
 			}
+			time.Sleep(time.Second) // a member that has not caught up since its start would fail the check at once
 			slow.SetApplyDelay(4 * time.Second)
 			put()
 			time.AfterFunc(100*time.Millisecond, put) // the member is still behind when the check's read returns
