@@ -323,9 +323,13 @@ func TestRenewalsWhileNewLeaderApplies(t *testing.T) {
 func TestRenewalFollowsNewLeader(t *testing.T) {
 	runLeaseTest(t, shortElections, func(lt *leaseTest) {
 		lt.grant(1, 1)
-		conn := lt.Followers()[0].Conn()
+		// The stream doesn't require a leader: such a stream ends if the election takes several rounds.
+		ctx, cancel := context.WithTimeout(lt.root, 2*time.Second)
+		defer cancel()
+		stream, err := pb.NewLeaseClient(lt.Followers()[0].Conn()).LeaseKeepAlive(ctx)
+		lt.must(nil, err)
 		lt.Net.Partition([]string{lt.Leader().Name})
-		if ttl, err := renewOnce(lt.root, conn, 1); ttl != 1 {
+		if ttl, err := renewOn(stream, 1); ttl != 1 {
 			lt.t.Errorf("got %d, %v", ttl, err)
 		}
 	})
