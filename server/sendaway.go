@@ -49,10 +49,10 @@ func (r *redirect) keeps(rule route.Redirect) bool {
 
 func (r *redirect) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	rule := route.OfRPC(info.FullMethod, req).Redirect
+	if !r.s.isCaughtUp() {
+		r.holdWhileCatchingUp(ctx, rule)
+	}
 	if !r.keeps(rule) {
-		if !r.s.isCaughtUp() {
-			r.holdWhileCatchingUp(ctx)
-		}
 		if r.s.reserve.WillFill() { // the disk may be full before the next regular decision
 			r.awaitVerdict(ctx)
 		}
@@ -80,15 +80,15 @@ func hadNoEffect(err error) bool {
 }
 
 // holdWhileCatchingUp delays a request until it is known whether a member that has just started is far behind. A write
-// can't be sent away once it is proposed.
-func (r *redirect) holdWhileCatchingUp(ctx context.Context) {
+// can't be sent away once it is proposed. The delay ends as soon as the member would keep the request anyway.
+func (r *redirect) holdWhileCatchingUp(ctx context.Context, rule route.Redirect) {
 	limit := 2 * r.maxLag()
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)/4*3)
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	for !r.s.isCaughtUp() && r.verdict.Load().cause == nil && r.s.stopping.Err() == nil {
+	for !r.keeps(rule) && !r.s.isCaughtUp() && r.verdict.Load().cause == nil && r.s.stopping.Err() == nil {
 		if r.s.node.Glance().Leader == 0 && !r.isJoining() || wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			return
 		}
