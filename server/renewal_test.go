@@ -323,8 +323,8 @@ func TestRenewalsWhileNewLeaderApplies(t *testing.T) {
 func TestRenewalFollowsNewLeader(t *testing.T) {
 	runLeaseTest(t, shortElections, func(lt *leaseTest) {
 		lt.grant(1, 1)
-		// The stream doesn't require a leader: such a stream ends if the election takes several rounds.
-		ctx, cancel := context.WithTimeout(lt.root, 2*time.Second)
+		// renewOnce is not used: it requires a leader, so it fails if split votes delay the election.
+		ctx, cancel := context.WithTimeout(lt.root, time.Second)
 		defer cancel()
 		stream, err := pb.NewLeaseClient(lt.Followers()[0].Conn()).LeaseKeepAlive(ctx)
 		lt.must(nil, err)

@@ -162,15 +162,15 @@ func TestRunbookWorksWhenHistoryFillsTheDisk(t *testing.T) {
 				client := etcdClientOf(t, c, hosts...)
 				for round := range 2 {
 					accepted := putUntilRefused(t, client, tc.writers, tc.value)
-					// The first refusal may not last: the alarm ends if a snapshot gives two members room again. And
-					// each member learns only at its next check that the others have no room either.
-					for more := accepted; tc.members > 1 && more > 0 && !t.Failed(); accepted += more {
-						time.Sleep(2 * time.Second)
-						more = putUntilRefused(t, client, tc.writers, tc.value)
-					}
 					t.Logf("%d bytes were accepted", accepted)
 					if tc.inodes == 0 && round == 0 && accepted < size/5 {
 						t.Errorf("only %d bytes were accepted on a disk of %d", accepted, size)
+					}
+					// Repeat until no put succeeds. The alarm NOSPACE is cleared if snapshots free enough space on a
+					// quorum. The pause also lets each member find out that the other disks are full.
+					for tc.members > 1 && accepted > 0 && !t.Failed() {
+						time.Sleep(2 * time.Second)
+						accepted = putUntilRefused(t, client, tc.writers, tc.value)
 					}
 					if round == 1 && tc.inodes == 0 {
 						restartHost(t, c, hosts[0])
