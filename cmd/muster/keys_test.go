@@ -130,9 +130,9 @@ func TestLargeListsAreStreamedAtOneRevision(t *testing.T) {
 }
 
 // serveGRPC starts a server with the services that register adds, and returns its address.
-func serveGRPC(t testing.TB, register func(*grpc.Server)) string {
+func serveGRPC(t testing.TB, register func(*grpc.Server), options ...grpc.ServerOption) string {
 	t.Helper()
-	l, s := bubble.Listen(t), grpc.NewServer()
+	l, s := bubble.Listen(t), grpc.NewServer(options...)
 	register(s)
 	go s.Serve(l)
 	t.Cleanup(s.Stop)

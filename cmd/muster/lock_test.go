@@ -13,21 +13,20 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/musterhq/muster/cmd/muster/internal/exit"
-	"github.com/musterhq/muster/internal/testkit/bubble"
 )
 
 // losingResponse starts a proxy to member, and returns its address. The proxy replaces the first response of the
 // given method with the error of a broken connection, and then sets lost. It leaves streams without a response.
 func losingResponse(t testing.TB, member *grpc.ClientConn, method string, lost *atomic.Bool) string {
 	t.Helper()
-	proxy := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+	return serveGRPC(t, func(*grpc.Server) {}, grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		ctx := s.Context()
 		called, _ := grpc.Method(ctx)
 		if called == pb.Watch_Watch_FullMethodName || called == pb.Lease_LeaseKeepAlive_FullMethodName {
 			<-ctx.Done()
 			return context.Cause(ctx)
 		}
-		var req, resp emptypb.Empty // they keep unknown fields
+		var req, resp emptypb.Empty // Empty keeps unknown fields, so it can carry any message
 		if err := s.RecvMsg(&req); err != nil {
 			return err
 		}
@@ -39,10 +38,6 @@ func losingResponse(t testing.TB, member *grpc.ClientConn, method string, lost *
 		}
 		return s.SendMsg(&resp)
 	}))
-	l := bubble.Listen(t)
-	go proxy.Serve(l)
-	t.Cleanup(proxy.Stop)
-	return l.Addr().String()
 }
 
 // A member can die after it has applied one of the lock's writes, and before it responds.
@@ -65,6 +60,6 @@ func TestLockSurvivesALostResponse(t *testing.T) {
 		}
 		direct.want("", "get l --prefix --count-only", "0\n")
 	}
-	// Each run has created its key once, and deleted it once.
+	// The store began at revision 1. Each of the three lock commands has added one put and one delete.
 	direct.want("", "put k v", "written at revision 8\n")
 }
