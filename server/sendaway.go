@@ -80,7 +80,7 @@ func hadNoEffect(err error) bool {
 }
 
 // holdWhileCatchingUp delays a request until it is known whether a member that has just started is far behind. A write
-// can't be sent away once it is proposed. The delay ends as soon as the member would keep the request anyway.
+// can't be sent away once it is proposed. The delay ends early if rule lets a lagging member serve the request.
 func (r *redirect) holdWhileCatchingUp(ctx context.Context, rule route.Redirect) {
 	limit := 2 * r.maxLag()
 	if deadline, ok := ctx.Deadline(); ok {

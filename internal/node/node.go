@@ -180,7 +180,7 @@ func Start(cfg Config) (*Node, error) {
 		a.Capture = n.captureCheckpoint
 	}
 	n.recordIndexes(a)
-	n.waitWhenFull() // before any goroutine writes: a full disk would stop the node
+	n.waitWhenFull() // before any goroutine writes; otherwise a full disk would stop the node
 	n.discover()     // before the transport starts: requests of peers read n.sources
 	n.tr.Start()
 	n.spawn(n.loop)

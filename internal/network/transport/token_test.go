@@ -66,7 +66,7 @@ func answerOnce(t *testing.T, m *Memory, config *tls.Config) <-chan int64 {
 	read := make(chan int64, 1)
 	go func() {
 		raw, _ := l.Accept()
-		l.Close() // before the result is sent: the caller may listen again then
+		l.Close() // not deferred: the caller may reuse the address as soon as it has the result
 		defer raw.Close()
 		n, _ := io.Copy(io.Discard, tls.Server(raw, config))
 		read <- n

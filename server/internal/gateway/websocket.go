@@ -111,7 +111,7 @@ func (g *Gateway) closeReason(invalid *error) (websocket.StatusCode, string) {
 		const maxBytes = 123 // RFC 6455, section 5.5
 		code, reason := websocket.StatusInvalidFramePayloadData, (*invalid).Error()
 		if errors.As(*invalid, new(tooLongError)) {
-			code = websocket.StatusMessageTooBig // the library sends this code too, if it reaches the limit first
+			code = websocket.StatusMessageTooBig // package websocket sends the same code if it detects this first
 		}
 		return code, strings.ToValidUTF8(reason[:min(len(reason), maxBytes)], "")
 	}

@@ -29,14 +29,15 @@ const (
 )
 
 // Conn sends requests of etcd's API to the cluster. It connects and logs in at the first request, and
-// turns to another member if its member fails. It repeats reads, and writes that were refused, but by default
-// no write whose outcome is unknown. Its errors are ready to be shown, and carry their exit code.
+// turns to another member if its member fails. It repeats reads, and writes that were refused. By default it doesn't
+// repeat a write whose outcome is unknown. Its errors are ready to be shown, and carry their exit code.
 //
 // Pass it to the constructors of package etcdserverpb. A Conn serves one request at a time.
 type Conn struct {
 	// Warn is called with the reason while Watch or KeepAlive finds no member. It may be nil.
 	Warn func(error)
-	// RepeatWrites says that no write does harm if it is applied twice, or late. Writes are then repeated like reads.
+	// RepeatWrites makes the Conn also retry a write whose outcome is unknown. Set it only if every write
+	// is safe to apply twice, or after later requests.
 	RepeatWrites bool
 
 	client    *Client

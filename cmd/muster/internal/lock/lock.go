@@ -56,7 +56,8 @@ type Lock struct {
 // has stopped renewing it. The methods of the lock also receive from signals.
 func Acquire(ctx context.Context, c *client.Client, name string, ttl int64, signals <-chan os.Signal) (*Lock, error) {
 	l := &Lock{client: c, conn: c.Conn(), signals: signals}
-	// A second grant leaves an unused lease, which expires. A second enqueue or revocation changes nothing.
+	// All writes of a lock are safe to retry. Creating the key and revoking the lease are idempotent.
+	// A repeated LeaseGrant leaves an unused lease, which expires.
 	l.conn.RepeatWrites = true
 	l.held, l.lose = context.WithCancelCause(ctx)
 	waiting, interrupt := context.WithCancelCause(l.held)
